@@ -109,9 +109,9 @@ var (
 )
 
 // checkAcrossRecovery returns an error for a request whose sender does not show this server's
-// cluster ID (rule 1) or has no data (rule 3), and logs it. These requests would pass without a
-// recovery (R38). A snapshot needs no flag for a sender without data, because a leader sends one
-// only to a server that has answered its entries.
+// cluster ID (rule 1) or has no data (rule 3), and logs it. Without a recovery, the check of
+// cluster IDs (R38) lets these requests pass. A snapshot needs no flag for a sender without data,
+// because a leader sends one only to a server that has answered its entries.
 func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 	var err error
 	switch req := cmd.(type) {

@@ -252,9 +252,12 @@ type bootstrapCall struct {
 // bootstrap makes a configuration the first entry of an empty log.
 func (n *node) bootstrap(c *bootstrapCall) {
 	if !c.configuration.isVoter(n.localID) {
-		// Callers compare the error with ==, so only the log can have the details.
-		n.logger.Error("cannot bootstrap: the configuration must list this server's LocalID as a voter",
-			"local-id", n.localID, "servers", fmt.Sprintf("%+v", c.configuration.Servers))
+		// Callers compare the error with ==, so only the log can have the details. A member stays
+		// silent, because many services bootstrap at each start and ignore the result.
+		if n.log.last.index == 0 {
+			n.logger.Error("cannot bootstrap: the configuration must list this server's LocalID as a voter",
+				"local-id", n.localID, "servers", fmt.Sprintf("%+v", c.configuration.Servers))
+		}
 		c.future.respond(ErrNotVoter)
 		return
 	}
@@ -532,9 +535,9 @@ const (
 	// admissionTimeout is how long the leader may take to admit a server.
 	admissionTimeout = 10 * time.Second
 
-	// passingFailures is how often an admission may fail in a row without a warning, as it does when
-	// the leader changes.
-	passingFailures = 5
+	// quietTimeouts is for how many election timeouts admissions may fail without a warning, as
+	// they do while the leader changes.
+	quietTimeouts = 15
 )
 
 // joiner is the worker that founds or joins a cluster for a server without a log.
@@ -561,16 +564,15 @@ func (c *joiner) run() {
 		}
 	})
 	var before []founding.Introduction
-	failures := 0
+	lastSuccess := time.Now()
 	for round := 0; c.status().last.index == 0 && ctx.Err() == nil; round++ {
 		a, timeout := c.admission.Load(), c.config.Load().pollTimeout(round)
 		now := c.askAll(ctx, a, timeout)
 		c.findFormerMembers(ctx, a, now, timeout)
 		if err := c.take(ctx, a, a.NextStep(string(c.localAddr), before, now, round), now); err != nil && ctx.Err() == nil {
-			failures++
-			c.waitFor(err.Error(), failures > passingFailures)
+			c.waitFor(err.Error(), time.Since(lastSuccess)/quietTimeouts > c.config.Load().answerTimeout())
 		} else {
-			failures = 0
+			lastSuccess = time.Now()
 		}
 		before = now
 		select {
@@ -681,8 +683,8 @@ const promptLines = 5
 
 // waitFor publishes why this server is not in a cluster yet, and logs the reason if it has changed.
 // The text of a lasting problem can change with each attempt, because the servers are asked in
-// turn. So later reasons are logged only once a minute. One that needs an operator is a warning, and
-// the first of those is never held back.
+// turn. So later reasons are logged only once a minute. One that needs an operator is a warning,
+// and the first of those is never held back.
 func (c *joiner) waitFor(what string, needsOperator bool) {
 	c.awaited.Store(&what)
 	isTooSoon := c.lines >= promptLines && time.Since(c.lastLineAt) < failurelog.Interval

@@ -43,6 +43,21 @@ func TestBootstrapWithAnotherIDIsLogged(t *testing.T) {
 	})
 }
 
+// A member that calls BootstrapCluster at each start logs no error, even if it is no founder.
+func TestRepeatedBootstrapIsSilent(t *testing.T) {
+	logs := logbooks{}
+	bubble(t, options{size: 1, config: logs.keep}, func(t *testing.T, c *cluster) {
+		lead, n := c.leader(), c.add()
+		n.start()
+		c.must(lead.AddVoter(n.id, n.addr, 0, 0))
+		c.converge()
+		c.want(n.BootstrapCluster(c.configuration()), raft.ErrNotVoter)
+		if lines := logs[n.id].take(); count(lines, "ERROR") > 0 {
+			t.Errorf("the log has %q", lines)
+		}
+	})
+}
+
 // A server that waits for its cluster warns if only an operator can end the wait.
 func TestJoinWarnsOfMistakes(t *testing.T) {
 	for _, tt := range []struct {
@@ -54,6 +69,18 @@ func TestJoinWarnsOfMistakes(t *testing.T) {
 			time.Sleep(time.Minute)
 			a.joinCluster(a, b, last)
 			b.joinCluster(a, b, last)
+		}},
+		{"the leader restarts at once on a new disk", "", func(a, b, last *node) {
+			for _, n := range a.c.nodes {
+				n.joinCluster(a, b, last)
+			}
+			if lead := a.c.leader(); lead != last {
+				a.c.must(lead.LeadershipTransferToServer(last.id, last.addr))
+			}
+			a.c.converge()
+			last.stop()
+			last.wipe()
+			last.joinCluster(a, b, last)
 		}},
 		{"two founders have one ID", "both have the ID n1", func(a, _, last *node) {
 			last.conf.LocalID = a.id
