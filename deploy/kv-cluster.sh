@@ -58,9 +58,11 @@ install_certificate() {
 
 # install_ca makes the servers, the backup timer and Prometheus trust the certificates in ca.crt.
 install_ca() (
-	for id in $(ids); do put ca.crt "$id:/etc/kv/ca.crt" root 644; done
-	put ca.crt backups:/etc/kv-backup/ca.crt root 644
-	put ca.crt monitor:/etc/prometheus/raft-ca.crt root 644
+	missed=
+	for id in $(ids); do put ca.crt "$id:/etc/kv/ca.crt" root 644 || missed="$missed $id"; done
+	put ca.crt backups:/etc/kv-backup/ca.crt root 644 || missed="$missed backups"
+	put ca.crt monitor:/etc/prometheus/raft-ca.crt root 644 || missed="$missed monitor"
+	[ -z "$missed" ] || { echo "install_ca has failed for$missed" >&2; exit 1; }
 )
 
 # wait_until_well prints the cluster's status every second, until all is well.
@@ -69,15 +71,18 @@ wait_until_well() { until raftctl status $(addresses); do sleep 1; done; }
 # wait_until_spare ID waits until the cluster can do without that server.
 wait_until_spare() { until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
 
-# one_at_a_time COMMAND runs "COMMAND ID" for each server, once the cluster can do without it. The command must not return
-# before the server has stopped. A machine that can't be reached does not keep the others from their turn.
+# one_at_a_time COMMAND [ID...] runs "COMMAND ID" for those servers or for all, once the cluster can do without each. The
+# command must not return before the server has stopped. A failure ends the loop, because the server may be about to stop,
+# and because ssh reports Ctrl-C as a failure.
 one_at_a_time() (
-	missed=
-	for id in $(leader_last); do
+	action=$1
+	shift
+	[ $# -gt 0 ] || set -- $(leader_last)
+	for id in "$@"; do
+		shift
 		wait_until_spare "$id"
-		"$1" "$id" || missed="$missed $id"
+		"$action" "$id" || { echo "$action has failed for $id; not tried: ${*:-none}" >&2; exit 1; }
 	done
-	[ -z "$missed" ] || { echo "$1 has failed for$missed" >&2; exit 1; }
 	wait_until_well
 )
 
@@ -86,8 +91,9 @@ restart_server() { ssh "$1" systemctl restart kv; }
 # reboot_machine NAME reboots a machine, and waits until it is back.
 reboot_machine() (
 	before=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) || exit
-	# ssh exits with 255 if the reboot ends its connection.
-	ssh "$1" systemctl reboot || [ $? -eq 255 ] || exit
+	# The command can fail although the reboot has begun.
+	ssh "$1" systemctl reboot || true
+	echo "waiting for $1 to boot again" >&2
 	until now=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) && [ "$now" != "$before" ]; do sleep 1; done
 )
 
@@ -107,4 +113,4 @@ list_backups() { ssh backups 'cd /var/lib/kv-backup && ls -t kv-*.snap'; }
 back_up_now() { ssh backups systemctl start kv-backup && list_backups | sed -n 1p; }
 
 # ask_alertmanager ARGUMENT... runs amtool on the only machine that can reach Alertmanager.
-ask_alertmanager() { ssh monitor amtool --alertmanager.url=http://localhost:9093 "$@"; }
+ask_alertmanager() { ssh monitor amtool --alertmanager.url=http://localhost:9093 "$(printf '%q ' "$@")"; }

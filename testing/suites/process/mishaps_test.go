@@ -105,24 +105,26 @@ func TestNewCAIsNotInstalledWithoutTheOldOne(t *testing.T) {
 // The machine still answers after the command, and then for a while it does not.
 func TestRebootWaitsForTheNextBoot(t *testing.T) {
 	const ssh = `ssh() { read -r answer; [ $answer != down ] || return 255; echo $answer; }`
-	out := paste(t, ssh, "sleep() { :; }", `printf '%s\n' old down old down new unread | { reboot_machine n1 && cat; }`)
+	out := paste(t, ssh, "sleep() { :; }", `printf '%s\n' old down old down new unread | { reboot_machine n1 2> /dev/null && cat; }`)
 	if out != "unread\n" {
 		t.Errorf("the wait should end at the new boot ID, but these answers are left:\n%s", out)
 	}
 }
 
-// The cluster is well although a server has kept its old program or token.
-func TestMissedRestartIsReported(t *testing.T) {
-	out := paste(t, "raftctl() { :; }", `ssh() { [ $1 != n2 ] && echo $1; }`, "one_at_a_time restart_server || echo failed")
-	if out != "n1\nn3\nrestart_server has failed for n2\nfailed\n" {
-		t.Errorf("the others should restart, and the loop should fail:\n%s", out)
+// ssh also fails if the operator interrupts it, or if the connection breaks during the restart.
+func TestFailedRestartEndsTheLoop(t *testing.T) {
+	out := paste(t, "raftctl() { :; }", `ssh() { [ $1 != n2 ] && echo $1; }`,
+		"one_at_a_time restart_server || echo failed", "one_at_a_time restart_server n3")
+	if out != "n1\nrestart_server has failed for n2; not tried: n3\nfailed\nn3\n" {
+		t.Errorf("the loop should stop at n2, and go on only when asked:\n%s", out)
 	}
 }
 
 // The receiving tar succeeds although the sending one could not read a file.
 func TestFailedMoveKeepsTheOldMachinesSecrets(t *testing.T) {
-	out := paste(t, "server=n1", `ssh() { [ "$2" != tar ] && echo "$2"; }`, blockWith(t, "members.md#move-a-server", "tar "))
-	if strings.Contains(out, "rm\n") {
+	const ssh = `ssh() { case $2 in systemctl) echo 0 ;; tar) return 2 ;; *) echo "$2" ;; esac; }`
+	out := paste(t, "server=n1 machine=spare", ssh, blockWith(t, "members.md#move-a-server", "tar "))
+	if !strings.Contains(out, "tar ") || strings.Contains(out, "rm\n") {
 		t.Errorf("nothing should be deleted:\n%s", out)
 	}
 }
@@ -132,5 +134,38 @@ func TestPageMovesFilesAsideLikeTheFunction(t *testing.T) {
 	shown := blockWith(t, "disks.md#move-a-server's-files-aside", "mktemp")
 	if !strings.Contains(readText(t, repository+"/deploy/kv-cluster.sh"), strings.ReplaceAll(shown, "myservice", "kv")) {
 		t.Errorf("move_aside differs from%s", shown)
+	}
+}
+
+// A reboot may be under way although its command has failed, and the server still passes for well.
+func TestFailedRebootCommandDoesNotEndTheWait(t *testing.T) {
+	const ssh = `ssh() { [ $2 = cat ] || { echo "reboot $1"; return 1; }; echo old; }`
+	out := paste(t, ssh, "sleep() { exit 0; }", "reboot_machine n1 2> /dev/null && echo waited")
+	if out != "reboot n1\nwaited\n" {
+		t.Errorf("the function should wait for the next boot:\n%s", out)
+	}
+}
+
+func TestMissedCopyOfTheCAIsReported(t *testing.T) {
+	out := paste(t, `put() { [ ${2%%:*} != n2 ]; }`, "install_ca || echo failed")
+	if out != "install_ca has failed for n2\nfailed\n" {
+		t.Errorf("the function should name n2, and fail:\n%s", out)
+	}
+}
+
+// The step before has failed or was interrupted, so the original would run beside its copy.
+func TestRunningServerIsNotCopied(t *testing.T) {
+	const ssh = `ssh() { case "$*" in *MainPID*) echo 4711 ;; *) echo "ssh $*" ;; esac; }`
+	if out := paste(t, "server=n1 machine=spare", ssh, blockWith(t, "members.md#move-a-server", "tar ")); out != "" {
+		t.Errorf("nothing should be copied or deleted:\n%s", out)
+	}
+}
+
+// ssh joins its arguments, and the remote shell splits them again.
+func TestAlertmanagerGetsItsArgumentsUnchanged(t *testing.T) {
+	out := paste(t, `ssh() { shift; eval "$*"; }`, `amtool() { shift; printf '%s\n' "$@"; }`,
+		`ask_alertmanager '--comment=new kernel' 'alertname=~RaftA|RaftB'`)
+	if out != "--comment=new kernel\nalertname=~RaftA|RaftB\n" {
+		t.Errorf("amtool has got:\n%s", out)
 	}
 }

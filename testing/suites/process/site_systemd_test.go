@@ -49,7 +49,11 @@ func newSystemd(d *deployment) *systemd {
 		}
 	})
 	mux.HandleFunc("/{machine}/show/kv", func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintln(w, s.process(r.PathValue("machine")+"/kv").Current().Pid())
+		pid := 0
+		if p := s.process(r.PathValue("machine") + "/kv").Current(); p != nil {
+			pid = p.Pid()
+		}
+		fmt.Fprintln(w, pid)
 	})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) {
 		if failed, ok := s.backupFailed.Load("backups/kv-backup"); ok && s.isEnabled("backups/prometheus-node-exporter") {
