@@ -239,7 +239,7 @@ func TestManualForHosts(t *testing.T) {
 			s.propose("n1", "written after the backup", "a", "b/c")
 		case strings.Contains(block, "raftctl recover"):
 			s.lose("n2", "n3")
-		case strings.Contains(block, "ssh n3 systemctl start"):
+		case strings.Contains(block, "ssh $server systemctl start"):
 			s.lose("n3")
 		}
 		s.run(t, s.dir, block)

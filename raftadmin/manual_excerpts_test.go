@@ -92,12 +92,12 @@ func TestExcerptsForHosts(t *testing.T) {
 	s.installRaftctl()
 	s.checkExcerpts("hosts.md", func(step excerpt.Step) {
 		switch command := step.Command; {
-		case strings.Contains(command, "ssh n3 systemctl start"):
+		case strings.Contains(command, "ssh $server systemctl start"):
 			s.awaitWell()
 			s.lose("n3")
-		case strings.Contains(command, "raftctl remove n3"):
+		case strings.Contains(command, "raftctl remove $server"):
 			s.awaitWell()
-		case strings.Contains(command, "ssh n1 systemctl stop"):
+		case strings.Contains(command, "ssh $survivor systemctl stop"):
 			s.lose("n2", "n3")
 		case strings.Contains(command, "raftctl backup"):
 			must(t, errors.Join(s.start("n2"), s.start("n3")))

@@ -169,3 +169,12 @@ func TestAlertmanagerGetsItsArgumentsUnchanged(t *testing.T) {
 		t.Errorf("amtool has got:\n%s", out)
 	}
 }
+
+// A host that is down can't be drained, but needs its restart. Another may fail during a drain.
+func TestRestartOfHostsChecksAgainAndStopsAtAFailure(t *testing.T) {
+	const raftctl = `raftctl() { case $1$2 in drain*) echo drain; return 2 ;; *-restart) echo check ;; esac; }`
+	out := paste(t, raftctl, "ssh() { return 255; }", blockWith(t, "hosts.md#restart-hosts", "drain"))
+	if out != "check\ndrain\ncheck\nrestart_host has failed for n1; not tried: n2 n3\n" {
+		t.Errorf("the loop should check n1 twice, and stop there:\n%s", out)
+	}
+}
