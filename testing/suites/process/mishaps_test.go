@@ -170,7 +170,7 @@ func TestAlertmanagerGetsItsArgumentsUnchanged(t *testing.T) {
 	}
 }
 
-// A host that is down can't be drained, but needs its restart. Another may fail during a drain.
+// A host needs its restart even if its drain fails. Another host may fail during the drain.
 func TestRestartOfHostsChecksAgainAndStopsAtAFailure(t *testing.T) {
 	const raftctl = `raftctl() { case $1$2 in drain*) echo drain; return 2 ;; *-restart) echo check ;; esac; }`
 	out := paste(t, raftctl, "ssh() { return 255; }", blockWith(t, "hosts.md#restart-hosts", "drain"))
