@@ -273,3 +273,23 @@ func TestRefilledNonvoterStaysOne(t *testing.T) {
 		}
 	})
 }
+
+// A host with a new disk counts towards the quorum once its promotions are committed.
+func TestRefilledHostMakesAQuorum(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups := c.found(3, abc...)
+		c.kill("c")
+		delete(c.hosts, "c") // with its disk
+		c.start("c")
+		for _, group := range groups {
+			c.open("c", group, abc...)
+			c.await("admission", time.Minute, func() bool { return c.hosts["c"].Node(group).LastIndex() > 0 })
+			c.await("promotion", time.Minute, func() bool { return c.member("c", group).Voter })
+		}
+		c.write("c", time.Minute, groups...) // the leader lists a promotion before it is committed
+		c.kill("a")
+		c.kill("c")
+		c.start("c")
+		c.write("c", time.Minute, groups...)
+	})
+}
