@@ -319,8 +319,9 @@ func TestMoverThatIsBehindIsFound(t *testing.T) {
 			c.wait("the record of the move", func() bool { return mover.knows(mover) })
 			mover.stop()
 			mover.wipe()
+			address := mover.addr // the field changes at the next move
 			c.net.Intercept(func(m rafttest.Message) error {
-				if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == mover.addr && r.PrevLogEntry > 0 && r.PrevLogEntry < 200 {
+				if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == address && r.PrevLogEntry > 0 && r.PrevLogEntry < 200 {
 					return errors.New("not now")
 				}
 				return nil
