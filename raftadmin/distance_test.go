@@ -259,10 +259,12 @@ func TestReadinessFollowsTheTimeouts(t *testing.T) {
 		onFarSites(t, tt.roundTrip, tt.factor, func(s *farSite) {
 			_, followers := s.roles()
 			h := &Handler{Raft: s.nodes[followers[0]].Raft}
-			must(s.T, distant.Read(h.Raft)) // opens the connection
-			for i := range 10 {
-				time.Sleep(1030 * ms)
-				if w := request(h, "GET", "/raft/ready", nil); w.Code != http.StatusOK {
+			// A follower tests its link to the leader every ten seconds, which occupies a connection.
+			// The probes come just then, so the first one has to open another, and may fail.
+			const period = 10 * time.Second
+			for i := range 5 {
+				time.Sleep(time.Until(time.Now().Truncate(period).Add(period + time.Duration(i+1)*tt.roundTrip/6)))
+				if w := request(h, "GET", "/raft/ready", nil); w.Code != http.StatusOK && i > 0 {
 					s.Errorf("probe %d: %d %s", i, w.Code, w.Body)
 				}
 			}
