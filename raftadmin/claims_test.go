@@ -171,7 +171,8 @@ func TestReplacedHost(t *testing.T) {
 	}
 }
 
-// followMoveAdvice runs the commands that raftctl status prints for a refused move.
+// followMoveAdvice runs the commands that raftctl status prints for a refused move. It repeats
+// them, because the leader refuses a removal while the other voter is late with an answer.
 func (s *hostSite) followMoveAdvice(status string) {
 	s.t.Helper()
 	var commands string
@@ -182,9 +183,11 @@ func (s *hostSite) followMoveAdvice(status string) {
 	})
 	commands, _, _ = strings.Cut(commands, "\n")
 	for command := range strings.SplitSeq(commands, " && ") {
-		if exit, text := raftctl(strings.Fields(command)[1:]...); exit != 0 {
-			s.t.Fatalf("%s: %s", command, text)
-		}
+		s.until("success of "+command, func() bool {
+			exit, text := raftctl(strings.Fields(command)[1:]...)
+			s.t.Log(text)
+			return exit == 0
+		})
 	}
 	s.await(status, 0, "n3 ")
 }
@@ -251,7 +254,9 @@ func TestAdviceRepairsRefusedMove(t *testing.T) {
 			s.await("transfer n1 @n1", 0)
 			stop(t, nodes["n3"])
 			if second := raft.ServerAddress(s.addresses[3]); cause == "AddVoter" {
-				must(t, nodes["n1"].AddVoter("n3", second, 0, 0).Error())
+				s.until("change of the address", func() bool {
+					return nodes["n1"].AddVoter("n3", second, 0, 0).Error() == nil || nodes["n2"].AddVoter("n3", second, 0, 0).Error() == nil
+				})
 			} else {
 				logs.refuses.Store(true)
 				start("n3", string(second))
