@@ -590,6 +590,15 @@ func (q *proposalQueue) failMatching(refusal func(*logFuture) error) {
 	}
 }
 
+// markBeforeRestore sets precedesRestore for all queued proposals.
+func (q *proposalQueue) markBeforeRestore() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, f := range q.items {
+		f.precedesRestore = true
+	}
+}
+
 // close fails all queued, waiting and future proposals with err.
 func (q *proposalQueue) close(err error) {
 	q.mu.Lock()
