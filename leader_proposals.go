@@ -27,13 +27,46 @@ func (l *leadership) takeProposals() {
 		return
 	}
 	l.backlog.dropApplied(l.node.appliedIndex())
-	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
+	l.appendProposals(l.nextProposals())
+}
+
+// appendProposals appends those of the dequeued proposals that claimProposals accepts.
+func (l *leadership) appendProposals(dequeued []*logFuture) {
+	if batch := l.claimProposals(dequeued); len(batch) > 0 {
 		l.pace.Took(len(batch))
 		l.appendLocal(batch)
 		// Let the futures be freed: batch shares the queue's backing array, which may live for a
 		// long time.
 		clear(batch)
 	}
+}
+
+// lastBatchBytes limits the batch that a leader appends before it leaves office, and the
+// uncommitted entries ahead of that batch. The change of leader has to wait for both.
+const lastBatchBytes = 256 << 10
+
+// appendLastBatch appends the oldest queued proposals at once, and returns their size. A caller who
+// ends this leadership expects the earlier calls of Apply to go first.
+func (l *leadership) appendLastBatch() (bytes int) {
+	if l.acceptsNoCommands() || l.uncommittedExceeds(lastBatchBytes) {
+		return 0
+	}
+	before := l.backlog.bytes
+	l.appendProposals(l.node.proposals.takeFitting(lastBatchBytes))
+	return l.backlog.bytes - before
+}
+
+// uncommittedExceeds reports whether the uncommitted entries of this term have more than limit
+// bytes.
+func (l *leadership) uncommittedExceeds(limit int) bool {
+	bytes := 0
+	for _, f := range l.futures {
+		bytes += logSize(f.log)
+		if bytes > limit {
+			return true
+		}
+	}
+	return false
 }
 
 // nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
@@ -458,6 +491,17 @@ func (q *proposalQueue) takeAtMost(enough, maxCount, maxBytes int) []*logFuture 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.dequeue(enough, maxCount, maxBytes)
+}
+
+// takeFitting dequeues and returns the oldest proposals, up to maxBytes in total. Unlike take, it
+// returns none if the oldest alone is larger.
+func (q *proposalQueue) takeFitting(maxBytes int) []*logFuture {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.items) == 0 || logSize(q.items[0].log) > maxBytes {
+		return nil
+	}
+	return q.dequeue(1, math.MaxInt, maxBytes)
 }
 
 // takeWithin is like take, for a leader that appends the proposals. From now on, the queue admits
