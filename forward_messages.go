@@ -753,15 +753,36 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) 
 	case leader.ID == "" || leader.ID == r.localID || r.forwarder == nil:
 		return nil, &repeatableError{withoutEffect(errNoLeaderKnown)}
 	}
+	// A leader that has gone silent would hold the call until its connection breaks.
+	ctx, cancel := r.contextUntilLeaderAfter(ctx, leader.Term)
+	defer cancel()
 	to := r.locateLeader(serverRef{leader.ID, leader.Address})
 	switch err := r.forwarder.Forward(ctx, to.ID, to.Address, req.withDeadlineOf(ctx), resp); {
 	case err == nil:
 		return resp, resp.callError()
 	case phrase.IsUnknownKind(err):
 		return nil, errOldLeader(leader.ID)
+	case context.Cause(ctx) == errLeaderReplaced:
+		return nil, &repeatableError{errLeaderReplaced}
 	default:
 		return nil, &repeatableError{err}
 	}
+}
+
+var errLeaderReplaced = errors.New("the leader was replaced before it answered")
+
+// contextUntilLeaderAfter derives a context from ctx that is canceled, with errLeaderReplaced as
+// the cause, once the leader of a later term is known.
+func (r *Raft) contextUntilLeaderAfter(ctx context.Context, term uint64) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		for leader := range r.WatchLeader(ctx) {
+			if leader.Term > term {
+				cancel(errLeaderReplaced)
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 // errOldLeader returns the error for a call that the given leader cannot serve, because it lacks

@@ -30,7 +30,8 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 // one. Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server
 // that is cut off from the leader sees no changes, so give ctx a deadline. When ctx ends, Wait
 // returns its error and no state. A long poll can then call Read with a new context, to tell an
-// unchanged state from a lost leader.
+// unchanged state from a lost leader. Only the first read fails with [raft.ErrRemoved]: if the
+// server is removed later, Wait goes on waiting.
 func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
 	notifier := &r.fsm.notifier
 	notifier.numWaiters.Add(1)

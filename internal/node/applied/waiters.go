@@ -4,6 +4,7 @@ package applied
 import (
 	"container/heap"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -19,21 +20,35 @@ type Waiters struct {
 	// the main loop.
 	isHidden bool
 
+	readErr error // the error of WaitForRead, or nil; written only by the main loop
+
 	Visible atomic.Uint64 // the applied index, or 0 while the state is hidden
 }
 
 // A waiter represents one caller that is blocked until the FSM has applied a given log
 // index.
 type waiter struct {
-	index uint64
-	done  chan error // capacity 1; receives nil once the entry is applied
-	place int        // position in the heap, or -1
+	index  uint64
+	isRead bool       // the caller is in WaitForRead
+	done   chan error // capacity 1; receives nil once the entry is applied
+	place  int        // position in the heap, or -1
 }
 
 // Wait blocks until applied has reached index, the Waiters are closed, or ctx ends. applied is
 // Visible, or another index that is raised before Advance is called.
 func (w *Waiters) Wait(ctx context.Context, index uint64, applied *atomic.Uint64) error {
-	c := w.add(index, applied)
+	return w.await(ctx, w.add(&waiter{index: index}, applied))
+}
+
+// WaitForRead is like Wait for Visible, and also ends with the error that RefuseReads has set.
+func (w *Waiters) WaitForRead(ctx context.Context, index uint64) error {
+	if w.Visible.Load() >= index {
+		return nil
+	}
+	return w.await(ctx, w.add(&waiter{index: index, isRead: true}, &w.Visible))
+}
+
+func (w *Waiters) await(ctx context.Context, c *waiter) error {
 	select {
 	case err := <-c.done:
 		return err
@@ -43,14 +58,16 @@ func (w *Waiters) Wait(ctx context.Context, index uint64, applied *atomic.Uint64
 	}
 }
 
-// add registers and returns a waiter that is notified once the FSM has applied index.
-func (w *Waiters) add(index uint64, applied *atomic.Uint64) *waiter {
+// add registers and returns c, which is notified once the FSM has applied its index.
+func (w *Waiters) add(c *waiter, applied *atomic.Uint64) *waiter {
+	c.done, c.place = make(chan error, 1), -1
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c := &waiter{index, make(chan error, 1), -1}
 	switch {
-	case applied.Load() >= index:
+	case applied.Load() >= c.index:
 		c.done <- nil
+	case c.isRead && w.readErr != nil:
+		c.done <- w.readErr
 	case w.closed != nil:
 		c.done <- w.closed
 	default:
@@ -96,6 +113,23 @@ func (w *Waiters) show() {
 	w.Visible.Store(index)
 	for len(w.waiting) > 0 && w.waiting[0].index <= index {
 		heap.Pop(&w.waiting).(*waiter).done <- nil
+	}
+}
+
+// RefuseReads fails the present and later waiters of WaitForRead with err, until it is called with
+// nil.
+func (w *Waiters) RefuseReads(err error) {
+	if w.readErr == err {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.readErr = err
+	for _, c := range slices.Clone(w.waiting) {
+		if c.isRead && err != nil {
+			heap.Remove(&w.waiting, c.place)
+			c.done <- err
+		}
 	}
 }
 

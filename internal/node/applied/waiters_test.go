@@ -32,7 +32,7 @@ func TestAppliedWaiters(t *testing.T) {
 	waiting := map[*waiter]bool{}
 	for index := range uint64(2000) {
 		for range rng.IntN(4) {
-			waiting[w.add(index+rng.Uint64N(50), &applied)] = true
+			waiting[w.add(&waiter{index: index + rng.Uint64N(50)}, &applied)] = true
 		}
 		for c := range waiting {
 			if rng.IntN(20) == 0 {
@@ -72,7 +72,7 @@ func TestManyWaitersCostNothing(t *testing.T) {
 		for range 5 {
 			var w Waiters
 			for i := range waiters {
-				w.add(10_000+i, new(atomic.Uint64))
+				w.add(&waiter{index: 10_000 + i}, new(atomic.Uint64))
 			}
 			start := time.Now()
 			for i := range uint64(1000) {
