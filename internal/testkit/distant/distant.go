@@ -5,6 +5,7 @@
 // limit, which is the round trips and the disk write that they need. Computation takes no virtual
 // time, so all latency above that limit is time in which a call waits for other calls. [CheckBurst]
 // checks that a burst of writes over a link with little bandwidth succeeds, and causes no election.
+// The other checks run further histories on the same clusters, for each kind of transport.
 package distant
 
 import (
