@@ -66,6 +66,55 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
+// submit passes a command to Apply, and returns as soon as Apply has returned. The outcome is
+// recorded in the background. While the cluster gets no commands, submit does nothing.
+func (r *restores) submit(at *replica) {
+	if r.lineage.isIdle.Load() {
+		return
+	}
+	word := r.newWord()
+	returned := make(chan struct{})
+	apply := func(context.Context) (string, error) {
+		future := at.Apply([]byte(word), electionTimeout)
+		close(returned)
+		if err := future.Error(); err != nil {
+			return "", err
+		}
+		return future.Response().(string), nil
+	}
+	r.calls.Go(func() {
+		err := r.perform(at, change("append", word), apply)
+		if errors.Is(err, raft.ErrAbortedByRestore) {
+			r.count(commandAborted)
+		}
+	})
+	<-returned
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.submitted = append(r.submitted, word)
+}
+
+// supersede records that no command submitted so far may be applied to the given restored state.
+func (r *restores) supersede(restored string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.superseded[restored] = slices.Clone(r.submitted)
+}
+
+// checkOrder reports a failure if an FSM's state stems from a restore, and has a command that was
+// submitted before that restore. Linearizability allows this if the command's future was pending.
+func (r *restores) checkOrder(srv *server, state string) {
+	words := strings.SplitAfter(state, ",")
+	r.mu.Lock()
+	superseded := r.superseded[words[0]]
+	r.mu.Unlock()
+	for _, word := range words[1:] {
+		if slices.Contains(superseded, word) {
+			r.fail(overtaken, "%s has %q in %q", srv.id, word, state)
+		}
+	}
+}
+
 // observe reads the FSM state of the replica "at". The parameter "how" selects one of three
 // methods: read after ReadIndex, read after WaitApplied, or take a backup. The index for
 // WaitApplied comes from the replica "other".
@@ -132,6 +181,7 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 	if isTruncated {
 		input.Truncate(input.Len() / 2)
 	}
+	r.supersede(state)
 	err := r.perform(at, change("restore", state), func(ctx context.Context) (string, error) {
 		if isArchive {
 			return "", at.RestoreBackup(ctx, upload{input, r.reached})

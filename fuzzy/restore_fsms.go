@@ -48,6 +48,7 @@ type ledger struct {
 	file raft.StableStore
 
 	reached func(event)   // called at each step of a restore
+	check   func(string)  // called with each new state
 	turn    chan struct{} // a lock for changes; waiting for a sync.Mutex would stop virtual time
 
 	now, saved  atomic.Pointer[image]
@@ -56,8 +57,9 @@ type ledger struct {
 }
 
 // openLedger returns a ledger with the content of its file, or an empty one.
-func openLedger(file raft.StableStore, reached func(event)) (*ledger, error) {
-	l, content := &ledger{file: file, reached: reached, turn: make(chan struct{}, 1)}, new(image)
+func openLedger(file raft.StableStore, reached func(event), check func(string)) (*ledger, error) {
+	l := &ledger{file: file, reached: reached, check: check, turn: make(chan struct{}, 1)}
+	content := new(image)
 	l.now.Store(content)
 	l.saved.Store(content)
 	if data, _ := file.Get(keyImage); data != nil { // an error means that the key is missing
@@ -87,6 +89,7 @@ func (l *ledger) change(saves bool, edit func(*image)) string {
 	defer func() { <-l.turn }()
 	next := *l.now.Load()
 	edit(&next)
+	l.check(next.State)
 	if saves {
 		data, _ := json.Marshal(next)          // an image has only strings and numbers
 		if l.file.Set(keyImage, data) == nil { // Set fails only after a simulated crash

@@ -21,6 +21,7 @@ import (
 // These constants name the violations that only the restore scenarios report.
 const (
 	notLinearizable = "writes, restores and reads are not linearizable"
+	overtaken       = "an earlier command is applied to a restored state"
 	disputed        = "a server disputes its leader's log"
 	stoppedItself   = "a server has stopped by itself"
 	lostIncrement   = "the result of an FSM.Snapshot has not reached the service's store"
@@ -55,6 +56,7 @@ const (
 	backedUp     event = "read from a backup"
 
 	incrementStored  event = "incremental snapshot"
+	commandAborted   event = "unawaited command aborted by a restore"
 	diskFilled       event = "full disk"
 	stoppedByRefusal event = "stop after the FSM has refused a snapshot"
 	majorityServed   event = "write with a bare majority"
@@ -69,6 +71,7 @@ var (
 	restoreEvents = slices.Concat(services, restoreSteps, observers, []event{
 		restoreDone, restoreWithoutEffect, restoreRolledBack, openRestoreSeen, openRestoreUnseen, incrementStored, diskFilled,
 		stoppedByRefusal, majorityServed, statesAgreed, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, withoutCommands,
+		commandAborted,
 	})
 )
 
@@ -82,6 +85,10 @@ type restores struct {
 	shelves    map[*server]*shelf
 	operations *rafttest.History
 	ambush     atomic.Pointer[ambush] // nil unless the history waits for a step of a restore
+
+	// The history's mutex guards these fields.
+	submitted  []string            // the words whose Apply has returned
+	superseded map[string][]string // for each restore's state, the words submitted before the call
 }
 
 // ambush signals when a restore reaches a chosen step, so that the test can depose the leader at
@@ -103,6 +110,7 @@ func playRestores(h *history) {
 	r := &restores{
 		site: newSite(h), lineage: h.newLineage("a"), service: pick(h, services), dir: dir, retained: 1 + h.rng.IntN(2),
 		shelves: map[*server]*shelf{}, operations: rafttest.NewHistory(),
+		superseded: map[string][]string{},
 	}
 	r.judge, r.equip = r, r.openService
 	r.bootstrap(pick(h, []int{3, 3, 5}))
@@ -154,7 +162,8 @@ func (r *restores) bootstrap(size int) {
 // openService returns the FSM and the snapshot store for one start of a server, and a recorder that
 // lists the FSM's commands.
 func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, recorder, raft.SnapshotStore) {
-	l, err := openLedger(srv.disk.StableStore(), r.reached)
+	check := func(state string) { r.checkOrder(srv, state) }
+	l, err := openLedger(srv.disk.StableStore(), r.reached, check)
 	r.succeeds(err, "openLedger", srv)
 	_, conf.RestoreCommittedLogs = srv.disk.LogStore().(raft.CommitTrackingLogStore)
 	conf.CompareInterval = electionTimeout / 2
@@ -302,13 +311,25 @@ func (r *restores) spoilRestore() {
 	}
 }
 
-// restore starts a restore on the leader. Usually it then waits for a random step of the
-// restore, and deposes the leader there.
+// burst submits up to 20 commands in quick succession, and awaits none of them.
+func (r *restores) burst(at *replica) {
+	gap := pick(r.history, []time.Duration{0, 5 * time.Microsecond, 100 * time.Microsecond})
+	for range 1 + r.rng.IntN(20) {
+		time.Sleep(gap)
+		r.submit(at)
+	}
+}
+
+// restore starts a restore on the leader, in half of the cases right after a burst of commands.
+// Usually it then waits for a random step of the restore, and deposes the leader there.
 func (r *restores) restore() {
 	leader := leaderAmong(replicas(r.servers))
 	if leader == nil {
 		r.needMajority()
 		return
+	}
+	if r.oneIn(2) {
+		r.burst(leader)
 	}
 	state, isArchive, isTruncated := r.newWord(), r.oneIn(3), r.oneIn(10)
 	if r.oneIn(6) {
