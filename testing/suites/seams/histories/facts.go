@@ -77,6 +77,12 @@ var facts = []fact{
 	{"futures", "GetConfiguration's index is applied", succeeds("service", "GetConfiguration")},
 	{"futures", "LeaderWithID has the address that the transport decodes", succeeds("service", "LeaderWithID")},
 	{"futures", "a server that is alone leads a HeartbeatTimeout after its start", leadsLate},
+
+	{"order", "no earlier command is applied to a restored state", keepsOrder("Restore")},
+	{"order", "a few earlier commands survive a transfer", keepsOrder("LeadershipTransfer")},
+	{"order", "a few earlier commands survive the leader's removal", keepsOrder("RemoveServer")},
+	{"order", "a few earlier commands survive the leader's demotion", keepsOrder("DemoteVoter")},
+	{"order", "Barrier is answered when all earlier commands are applied", keepsOrder("Barrier")},
 }
 
 // calls returns the recorded calls to one kind of component, such as "FSM" or "LogStore". If names

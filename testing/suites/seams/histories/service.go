@@ -240,7 +240,7 @@ func (v *service) ask(call, text string, ask func() raft.Future) error {
 
 // apply calls Apply on the server with the next command.
 func (v *service) apply() error {
-	command := fmt.Sprintf("command %04d", v.story.number.Add(1))
+	command := v.story.nextCommand()
 	data := []byte(command)
 	if v.reusesBuffer {
 		v.buffer = append(v.buffer[:0], command...)

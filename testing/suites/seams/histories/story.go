@@ -29,6 +29,8 @@ type story struct {
 	written []string // the acknowledged commands
 }
 
+func (s *story) nextCommand() string { return fmt.Sprintf("command %04d", s.number.Add(1)) }
+
 func (s *story) acknowledged(command string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
