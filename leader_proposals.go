@@ -41,9 +41,16 @@ func (l *leadership) appendProposals(dequeued []*logFuture) {
 	}
 }
 
-// lastBatchBytes limits the batch that a leader appends before it leaves office, and the
-// uncommitted entries ahead of that batch. The change of leader has to wait for both.
-const lastBatchBytes = 256 << 10
+const (
+	// lastBatchBytes limits the batch that a leader appends before it leaves office, and the
+	// uncommitted entries ahead of that batch. The change of leader has to wait for both.
+	lastBatchBytes = 256 << 10
+
+	// The groups of a host share their lines, and leave office together when the host stops. So a
+	// group keeps to smallLastBatchBytes while the others have more than busyLineBytes in flight.
+	smallLastBatchBytes = 4 << 10
+	busyLineBytes       = 32 << 10
+)
 
 // appendLastBatch appends the oldest queued proposals at once, and returns their size. A caller who
 // ends this leadership expects the earlier calls of Apply to go first.
@@ -51,10 +58,18 @@ func (l *leadership) appendLastBatch() (bytes int) {
 	if l.acceptsNoCommands() || l.uncommittedExceeds(lastBatchBytes) {
 		return 0
 	}
+	limit := lastBatchBytes
+	if slices.ContainsFunc(l.members.peers, (*peer).hasBusyLine) {
+		limit = smallLastBatchBytes
+	}
 	before := l.backlog.bytes
-	l.appendProposals(l.node.proposals.takeFitting(lastBatchBytes))
+	l.appendProposals(l.node.proposals.takeFitting(limit))
 	return l.backlog.bytes - before
 }
+
+// hasBusyLine reports whether other groups have more than busyLineBytes in flight to the peer's
+// host.
+func (p *peer) hasBusyLine() bool { return p.bytesOnLine()-p.progress.Unanswered() > busyLineBytes }
 
 // uncommittedExceeds reports whether the uncommitted entries of this term have more than limit
 // bytes.

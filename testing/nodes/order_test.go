@@ -166,29 +166,44 @@ func TestLastBatchIsKeptBehindASlowFSM(t *testing.T) {
 	})
 }
 
-// The last batch prolongs a transfer only for a target that answers, and only for a while.
+// The last batch prolongs a transfer by its size, and only for a target that seemed to be well.
 func TestTransferWithALastBatchTimesOut(t *testing.T) {
 	for _, tt := range []struct {
-		name     string
-		fail     func(*node)
-		timeouts time.Duration
+		name      string
+		silentFor time.Duration // the target, before the transfer
+		size      int
+		timeout   time.Duration
 	}{
-		{"silent", func(n *node) { n.c.isolate(n) }, 1},
-		{"its disk hangs", func(n *node) { n.disk.gate.Hold() }, 2},
+		{"a small batch", 0, 8, time.Second},
+		{"a large batch", 0, 128 << 10, 3 * time.Second},
+		{"the target is down", time.Second, 128 << 10, time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bubble(t, options{sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
 				lead, followers := c.split()
 				c.converge()
 				target := followers[0]
-				tt.fail(target)
-				lead.queue("a", "b", "c")
+				c.isolate(target)
+				time.Sleep(tt.silentFor)
+				lead.queue("a", string(make([]byte, tt.size)))
 				began := time.Now()
 				err := outcome(lead.LeadershipTransferToServer(target.id, target.addr))
-				if took := time.Since(began); err == nil || took != tt.timeouts*lead.conf.ElectionTimeout {
+				if took := time.Since(began); err == nil || took.Round(time.Second/10) != tt.timeout {
 					t.Errorf("the transfer returns %v after %v", err, took)
 				}
 			})
 		})
 	}
+}
+
+// The target answers no heartbeat while the last batch fills its line.
+func TestLastBatchReachesATargetBehindAThinLine(t *testing.T) {
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		leader, _ := plainTCP.Start(t, network, 5*time.Millisecond)
+		network.SetRate("a", "b", distant.ThinLine)
+		distant.Queue(leader, 200, 1000)
+		if err := leader.LeadershipTransferToServer("b", "b").Error(); err != nil {
+			t.Error(err)
+		}
+	})
 }
