@@ -1241,7 +1241,7 @@ func (n *exploredNode) sendEntries() (any bool) {
 		for ; len(ln.reqs) > 0; any = true {
 			q := <-ln.reqs
 			if q.fetch > 0 {
-				entries, err := readEntries(n.logs, q.req.PrevLogEntry+1, q.fetch, requestBytes)
+				entries, err := readEntries(n.logs, q.req.PrevLogEntry+1, q.fetch, q.maxBytes)
 				q.carry(entries)
 				n.step(entriesReadEvent{ln, q, err})
 			}

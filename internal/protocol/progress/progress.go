@@ -28,6 +28,7 @@ type Progress struct {
 
 	Inflight int // unanswered requests
 	bytes    int // the total size of the entries in unanswered requests
+	awaited  int // the value of bytes when the wait for the next answer began
 	Window   int // how many requests may be unanswered while streaming
 
 	// Fetching is true while the replicator reads a request's entries from the store, so that their
@@ -107,9 +108,16 @@ func (p *Progress) ProbesEmpty() bool { return p.State == Probing && p.Searching
 // Unanswered is how many bytes of entries are in requests that have not been answered.
 func (p *Progress) Unanswered() int { return p.bytes }
 
+// Awaited is at least the size of the oldest unanswered request. Unlike Unanswered, it does not
+// grow with the requests that pile up behind an overdue one.
+func (p *Progress) Awaited() int { return p.awaited }
+
 // Sent counts an AppendEntries request as in flight, given the number and total size of its entries
 // and its commit index. While streaming it advances the next index to send.
 func (p *Progress) Sent(entries, bytes int, commit uint64) {
+	if p.Inflight == 0 {
+		p.awaited = bytes
+	}
 	p.Inflight++
 	p.bytes += bytes
 	p.SentCommit = max(p.SentCommit, commit)
@@ -125,6 +133,7 @@ func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	p.Fetching = false
 	p.SentCommit = max(p.SentCommit, commit)
 	p.bytes += bytes
+	p.awaited = p.bytes
 	if p.State == Streaming {
 		p.Next += uint64(entries)
 	}
@@ -199,7 +208,8 @@ func (p *Progress) probeAt(prev uint64) { p.Next = prev + 1 }
 // Failed forgets all requests in flight to the follower, whose responses will never arrive, and
 // falls back from streaming to probing.
 func (p *Progress) Failed() {
-	p.Inflight, p.bytes, p.Fetching = 0, 0, false
+	p.Inflight, p.Fetching = 0, false
+	p.bytes, p.awaited = 0, 0
 	p.Epoch++
 	if p.State == Streaming {
 		p.State = Probing
@@ -247,4 +257,5 @@ func (p *Progress) Replied(bytes int) {
 	}
 	p.Inflight--
 	p.bytes -= bytes
+	p.awaited = p.bytes
 }

@@ -20,6 +20,7 @@ type Route struct {
 	ends   time.Time     // when this period ends
 
 	last    time.Duration // how long the last request with entries or a commit index took
+	bytes   int           // the bytes in flight once that request was sent
 	carried int           // the most bytes in flight since the last late answer
 }
 
@@ -32,8 +33,7 @@ const (
 	// They take a quarter of a second at 1 Mbit/s.
 	firstExtraBytes = 32 << 10
 
-	// maxExtraBytes is the number of bytes in flight from which no extra request is sent on any
-	// line.
+	// maxExtraBytes is the number of bytes in flight from which HasRoom finds no room on any line.
 	maxExtraBytes = 1 << 20
 )
 
@@ -50,7 +50,8 @@ func (r *Route) Measured(now time.Time, took time.Duration) {
 // flight once the request was sent.
 func (r *Route) Answered(now time.Time, took time.Duration, bytes int) {
 	r.Measured(now, took)
-	r.last, r.carried = took, max(r.carried, bytes)
+	r.last, r.bytes = took, bytes
+	r.carried = max(r.carried, bytes)
 	if took > 2*r.Shortest {
 		r.carried = 0
 	}
@@ -62,4 +63,15 @@ func (r *Route) Answered(now time.Time, took time.Duration, bytes int) {
 func (r *Route) HasRoom(bytes int, waited, patience time.Duration) bool {
 	isPrompt := max(r.last, waited) <= min(2*r.Shortest, patience)
 	return isPrompt && bytes < min(max(firstExtraBytes, 2*r.carried), maxExtraBytes)
+}
+
+// Drains reports whether the given bytes in flight delay an answer by less than maxQueue, at the
+// pace of the last answer. waited is how long the leader has been waiting for the next.
+func (r *Route) Drains(bytes int, waited, maxQueue time.Duration) bool {
+	allowed := r.Shortest + maxQueue
+	if r.bytes == 0 || waited > allowed {
+		return false
+	}
+	expected := float64(r.last) * float64(bytes) / float64(r.bytes)
+	return expected < float64(allowed)
 }

@@ -6,7 +6,6 @@ import (
 )
 
 func TestRouteHasRoom(t *testing.T) {
-	const ms, kib = time.Millisecond, 1 << 10
 	now := time.Now()
 	var r Route
 	answered := func(took time.Duration, bytes int) func() { return func() { r.Answered(now, took, bytes) } }
