@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/dial"
@@ -74,17 +75,29 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	addr := t.reach(id, target)
 	if c := t.conns.take(id, addr); c != nil {
-		err := t.release(c, answer, exchange(c))
+		err := t.release(c, answer, t.watch(c, exchange))
 		if err != io.EOF && status.Code(err) != codes.Unavailable {
 			return t.cause(err)
 		}
-		t.conns.closeIdle(keyOf(id, addr))
+		t.conns.closeIdle(keyOf(id, addr), time.Now())
 	}
 	c, err := t.conns.dial(id, addr, false)
 	if err != nil {
 		return err
 	}
-	return t.cause(t.release(c, answer, exchange(c)))
+	return t.cause(t.release(c, answer, t.watch(c, exchange)))
+}
+
+// watch runs exchange on c. If the answer is much later than the last one, a firewall may have
+// forgotten all connections to the server, so watch closes those that have stayed idle. It can't
+// wait for the call's timeout, because votes and heartbeats are repeated long before that.
+func (t *Transport) watch(c *conn, exchange func(*conn) error) error {
+	began := time.Now()
+	overdue := time.AfterFunc(c.took+minSilence, func() { t.conns.closeIdle(keyOf(c.id, c.addr), began) })
+	defer overdue.Stop()
+	err := exchange(c)
+	c.took = time.Since(began)
+	return err
 }
 
 // release puts c into the pool or closes it, after an RPC that has ended with err. It returns err.

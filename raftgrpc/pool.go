@@ -21,6 +21,9 @@ const maxIdle = 5
 // that has left the cluster would stay open forever.
 const maxUnused = 10 * time.Minute
 
+// minSilence is how long a call must go unanswered before its connection is taken for dead.
+const minSilence = 500 * time.Millisecond
+
 // answerWindow is the flow-control window for responses, which are small. Without a fixed window
 // gRPC would estimate the window's size, at the cost of a ping for each response.
 const answerWindow = 64 << 10
@@ -39,7 +42,8 @@ type conn struct {
 	// of an older generation is not reused.
 	generation int
 
-	kept time.Time // when the connection last became idle
+	kept time.Time     // when the connection last became idle
+	took time.Duration // the duration of its last call, other than a forwarded one
 
 	open context.Context // canceled when the connection is closed
 	end  context.CancelCauseFunc
@@ -160,17 +164,8 @@ func (p *connPool) put(c *conn) {
 func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for key, idle := range p.idle {
-		// idle is sorted by conn.kept, oldest first.
-		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) })
-		if used < 0 {
-			p.dropIdle(key)
-			continue
-		}
-		for _, c := range idle[:used] {
-			p.drop(c)
-		}
-		p.idle[key] = slices.Delete(idle, 0, used)
+	for key := range p.idle {
+		p.dropIdleSince(key, since)
 	}
 }
 
@@ -193,11 +188,11 @@ func (p *connPool) discard(c *conn) {
 	p.drop(c)
 }
 
-// closeIdle closes the idle connections to a server.
-func (p *connPool) closeIdle(key poolKey) {
+// closeIdle closes the idle connections to a server, except those that were used after since.
+func (p *connPool) closeIdle(key poolKey, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropIdle(key)
+	p.dropIdleSince(key, since)
 }
 
 // renew forces new connections. It closes idle connections and pipeline connections now, and all
@@ -235,6 +230,20 @@ func (p *connPool) drop(c *conn) {
 	delete(p.conns, c)
 	c.end(net.ErrClosed)
 	p.workers.run(func() { c.Close() })
+}
+
+// dropIdleSince is closeIdle for a caller that holds p.mu.
+func (p *connPool) dropIdleSince(key poolKey, since time.Time) {
+	idle := p.idle[key] // sorted by conn.kept, oldest first
+	used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) })
+	if used < 0 {
+		p.dropIdle(key)
+		return
+	}
+	for _, c := range idle[:used] {
+		p.drop(c)
+	}
+	p.idle[key] = slices.Delete(idle, 0, used)
 }
 
 // dropIdle closes the idle connections to a server. The caller holds p.mu.
