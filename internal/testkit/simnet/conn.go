@@ -21,6 +21,7 @@ type conn struct {
 
 	deadline time.Time // the deadline of reads
 	isClosed bool
+	isLost   bool          // nothing arrives any more; see Network.Forget
 	alarm    *time.Timer   // wakes the reader
 	woken    chan struct{} // signals the reader; its capacity is 1
 }
@@ -112,7 +113,7 @@ func (c *conn) Write(b []byte) (int, error) {
 
 // expect queues a packet for c, with the time at which the packet will arrive.
 func (c *conn) expect(data []byte) {
-	if c.isClosed {
+	if c.isClosed || c.isLost {
 		return
 	}
 	leaves := time.Now()

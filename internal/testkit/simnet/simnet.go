@@ -69,6 +69,17 @@ func (n *Network) Cut(from, to string) (mend func()) {
 	}
 }
 
+// Forget loses all open connections and their unread bytes, as a firewall does when it restarts.
+// Neither end is told, not even when the other one closes. New connections work.
+func (n *Network) Forget() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		c.isLost = true
+		c.incoming = nil
+	}
+}
+
 // SetRate limits all connections from one address to another to a total of rate bytes per second. A
 // rate of 0 removes the limit for later writes.
 func (n *Network) SetRate(from, to string, rate int) {
