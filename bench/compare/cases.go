@@ -27,8 +27,8 @@ type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
 
-	rate, state, speedup    int
-	delay, snapshots, least time.Duration
+	rate, state, speedup          int
+	delay, snapshots, least, most time.Duration
 }
 
 // An entrant is one competitor in a benchmark: a program in peers/ with a choice of store,
@@ -54,7 +54,7 @@ func (c testCase) measurement(e entrant) measurement {
 		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
 		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
 		{"rate", w.rate}, {"delay", w.delay}, {"state", w.state}, {"snapshots", w.snapshots}, {"least", w.least},
-		{"speedup", w.speedup},
+		{"most", w.most}, {"speedup", w.speedup},
 	} {
 		if f.value != "" && f.value != 0 && f.value != time.Duration(0) {
 			args += fmt.Sprintf(" -%s %v", f.name, f.value)
@@ -93,7 +93,8 @@ const (
 // baseline program peers/limit, that program is the first entrant, because the tables show each
 // result as a ratio to the first entrant's result.
 func allCases() []testCase {
-	return slices.Concat(writeCases(), readCases(), arrivalCases(), taskCases(), groupCases(), sizeCases())
+	return slices.Concat(writeCases(), commandCases(), readCases(), arrivalCases(),
+		taskCases(), groupCases(), sizeCases())
 }
 
 // writeCases returns the cases in which clients write to a single cluster.
@@ -126,6 +127,23 @@ func writeCases() []testCase {
 	add("single/bolt", workload{nodes: 1}, []entrant{upstreamBolt, oursBolt}, 1, 4, 64)
 	for _, nodes := range []int{1, 3, 5, 7} {
 		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
+	}
+	return all
+}
+
+// commandCases returns the cases that compare writes by the size of their commands.
+func commandCases() []testCase {
+	var all []testCase
+	for _, c := range []struct{ size, clients int }{{4 * kib, 64}, {64 * kib, 16}, {512 * kib, 32}} {
+		column := fmt.Sprintf("%dKiB", c.size/kib)
+		onDisk := workload{name: "write", processes: 3, size: c.size, clients: c.clients}
+		inMemory := workload{name: "write", nodes: 3, size: c.size, clients: c.clients}
+		inMemory.most = time.Second // The logs can grow by gigabytes a second.
+		all = append(all,
+			testCase{"commands/wal", column, onDisk, []entrant{limit, etcd, oursWAL}},
+			testCase{"commands/bolt", column, onDisk, []entrant{limit, upstreamBolt, oursBolt}},
+			testCase{"commands/memory", column, inMemory, []entrant{upstreamMem, oursMem}},
+		)
 	}
 	return all
 }

@@ -34,16 +34,31 @@ const (
 	snapshotPiece = 64 << 10
 )
 
-// write prefills empty stores. It stores the current term, and then the log or the snapshot that p
-// describes.
+// write prefills empty stores. It stores the term and the vote, and then the log or the snapshot
+// that p describes.
 func (p seed) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	if err := stable.SetUint64([]byte("CurrentTerm"), seedTerm); err != nil {
 		return fmt.Errorf("setting the term: %w", err)
+	}
+	if err := p.writeVote(stable); err != nil {
+		return fmt.Errorf("setting the vote: %w", err)
 	}
 	if p.Snapshot {
 		return p.writeSnapshot(snaps)
 	}
 	return p.writeLog(logs)
+}
+
+// writeVote stores a vote for the first server, as the leader that has written the commands. A seed
+// without commands stands for a server that was only bootstrapped, and has never voted.
+func (p seed) writeVote(stable raft.StableStore) error {
+	if p.Entries == 0 {
+		return nil
+	}
+	if err := stable.Set([]byte("LastVoteCand"), []byte(p.Servers[0].Address)); err != nil {
+		return err
+	}
+	return stable.SetUint64([]byte("LastVoteTerm"), seedTerm)
 }
 
 func (p seed) writeLog(logs raft.LogStore) error {

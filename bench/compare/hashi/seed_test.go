@@ -48,6 +48,12 @@ func TestSeedLog(t *testing.T) {
 		if term, err := store.GetUint64([]byte("CurrentTerm")); err != nil || term != seedTerm {
 			t.Errorf("the stored term is %d, want seedTerm (error: %v)", term, err)
 		}
+		voteTerm, _ := store.GetUint64([]byte("LastVoteTerm"))
+		candidate, _ := store.Get([]byte("LastVoteCand"))
+		hasVoted := voteTerm == seedTerm && string(candidate) == "a1"
+		if hasVoted != (p.Entries > 0) {
+			t.Errorf("with %d commands the vote is %q in term %d", p.Entries, candidate, voteTerm)
+		}
 		applied := load.NewMachine()
 		var previous []byte
 		for i := uint64(1); i <= uint64(p.Entries+1); i++ {

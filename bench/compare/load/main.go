@@ -35,6 +35,7 @@ type Flags struct {
 	Leaders   bool
 	Time      time.Duration
 	Least     time.Duration
+	Most      time.Duration
 	Dir       string
 
 	CPUProfile, MemProfile string
@@ -44,8 +45,12 @@ type Flags struct {
 
 // Options returns the flags that describe the load.
 func (f Flags) Options() Options {
+	measured := max(f.Time, f.Least)
+	if f.Most > 0 {
+		measured = min(measured, f.Most)
+	}
 	return Options{
-		Clients: f.Clients, Writers: f.Writers, Rate: f.Rate, Size: f.Size, Time: max(f.Time, f.Least),
+		Clients: f.Clients, Writers: f.Writers, Rate: f.Rate, Size: f.Size, Time: measured,
 		CPUProfile: f.CPUProfile, MemProfile: f.MemProfile,
 	}
 }
@@ -133,6 +138,7 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.IntVar(&f.Memory, "memory", 0, "MiB of extra memory for each node to hold; only for the peers ours and upstream")
 	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
 	set.DurationVar(&f.Least, "least", 0, "shortest measured time, whatever -time says")
+	set.DurationVar(&f.Most, "most", 0, "longest measured time, whatever -time says")
 	set.IntVar(&f.Rate, "rate", 0, "number of clients that arrive each second, whatever the others wait for; replaces -clients")
 	set.DurationVar(&f.Delay, "delay", 0, "delay to add to each direction between the nodes")
 	set.IntVar(&f.State, "state", 0, "size of each node's state in bytes; only for the peers ours and upstream")

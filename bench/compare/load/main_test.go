@@ -73,3 +73,15 @@ func TestReportSurvivesJSON(t *testing.T) {
 		t.Errorf("the decoded report is %+v (error: %v), want %+v", got, err, want)
 	}
 }
+
+// The flags -least and -most bound the measured time.
+func TestMeasuredTime(t *testing.T) {
+	for _, tt := range []struct{ least, most, want time.Duration }{
+		{0, 0, 5}, {7, 0, 7}, {0, 3, 3}, {3, 7, 5},
+	} {
+		f := Flags{Time: 5, Least: tt.least, Most: tt.most}
+		if got := f.Options().Time; got != tt.want {
+			t.Errorf("%+v: the measured time is %v", tt, got)
+		}
+	}
+}
