@@ -47,9 +47,9 @@ const (
 	lastBatchBytes = 256 << 10
 
 	// The groups of a host share their lines, and leave office together when the host stops. So a
-	// group keeps to smallLastBatchBytes while the others have more than busyLineBytes in flight.
+	// group keeps to smallLastBatchBytes while the others have more than busyHostBytes under way.
 	smallLastBatchBytes = 4 << 10
-	busyLineBytes       = 32 << 10
+	busyHostBytes       = 32 << 10
 )
 
 // appendLastBatch appends the oldest queued proposals at once, and returns their size. A caller who
@@ -59,17 +59,14 @@ func (l *leadership) appendLastBatch() (bytes int) {
 		return 0
 	}
 	limit := lastBatchBytes
-	if slices.ContainsFunc(l.members.peers, (*peer).hasBusyLine) {
+	ofOtherGroups := l.backlog.share.OfOthers() - l.node.proposals.size()
+	if ofOtherGroups > busyHostBytes {
 		limit = smallLastBatchBytes
 	}
 	before := l.backlog.bytes
 	l.appendProposals(l.node.proposals.takeFitting(limit))
 	return l.backlog.bytes - before
 }
-
-// hasBusyLine reports whether other groups have more than busyLineBytes in flight to the peer's
-// host.
-func (p *peer) hasBusyLine() bool { return p.bytesOnLine()-p.progress.Unanswered() > busyLineBytes }
 
 // uncommittedExceeds reports whether the uncommitted entries of this term have more than limit
 // bytes.
@@ -492,6 +489,13 @@ func (q *proposalQueue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.items)
+}
+
+// size returns the bytes of the queued proposals.
+func (q *proposalQueue) size() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bytes
 }
 
 // take dequeues and returns the oldest proposals, up to maxBytes in total. It always takes at least

@@ -47,6 +47,14 @@ func (s *Share) Hold(bytes int) {
 	}
 }
 
+// OfOthers returns how many bytes the other holders have.
+func (s *Share) OfOthers() int {
+	if s.Pool == nil {
+		return 0
+	}
+	return s.Pool.Used() - s.held
+}
+
 // Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders
 // are not using, or its part of the reserve if that is more.
 func (s *Share) Limit() int {
