@@ -8,8 +8,8 @@ import (
 // This file chooses how many requests may be in flight to a follower, and how large each may be.
 
 const (
-	// RequestBytes limits the entries of a request, unless it has only one. Larger requests would
-	// run into the limits of transports and proxies, and time out on a line that turns slow.
+	// RequestBytes limits the entries of a request; only the last may go beyond it. Larger requests
+	// would run into the limits of transports and proxies, and time out on a line that turns slow.
 	RequestBytes = 1 << 20
 
 	// Requests in flight count as large if they have more than largeBytes on average. More of them

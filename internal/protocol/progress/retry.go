@@ -15,8 +15,9 @@ import (
 // of the follower. Each attempt and each late answer therefore begins a pause without attempts,
 // and the pause doubles with each attempt that has not helped.
 type EarlyRetry struct {
-	carried     int  // the most bytes in flight since the last answer that was not prompt
-	isPending   bool // an attempt has had no answer yet
+	carried     int           // the most bytes in flight since the last answer that was not prompt
+	last        time.Duration // how long the last answer took
+	isPending   bool          // an attempt has had no answer yet
 	pausedUntil time.Time
 	needless    again.Backoff
 }
@@ -35,14 +36,16 @@ const (
 // Answered records the round trip of a request. bytes is how many bytes were in flight once it was
 // sent. An answer is overdue after patience, and prompt within half of that.
 func (e *EarlyRetry) Answered(now time.Time, took time.Duration, bytes int, patience time.Duration) {
-	isPrompt := took <= patience/2
-	if isPrompt {
+	if took <= patience/2 {
 		e.carried = max(e.carried, bytes)
 	} else {
 		e.carried = 0
 	}
+	// After a needless attempt, the answer still waits for the disk or the line.
+	isAsQuickAsBefore := took <= 2*e.last+patience/50
+	e.last = took
 	switch {
-	case e.isPending && isPrompt:
+	case e.isPending && isAsQuickAsBefore:
 		e.needless.Reset()
 	case e.isPending:
 		e.needless.Fail()

@@ -16,7 +16,8 @@ func TestEarlyRetryPauses(t *testing.T) {
 	}{
 		{"an answer in time", false, 499 * ms, 0},
 		{"a late answer", false, 500 * ms, 4 * time.Second},
-		{"a needless attempt", true, 300 * ms, 8 * time.Second},
+		{"a quick answer", false, 3 * ms, 0},
+		{"a needless attempt", true, 50 * ms, 8 * time.Second},
 		{"another", true, time.Second, 16 * time.Second},
 		{"a late answer after those", false, time.Second, 16 * time.Second},
 		{"an attempt that helps", true, 10 * ms, 4 * time.Second},
