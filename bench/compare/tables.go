@@ -193,6 +193,8 @@ func (c testCase) heading() string {
 		return figure(float64(c.load.state)/1e6, 3) + " MB"
 	case c.load.state > 0:
 		return c.column + " snapshots"
+	case strings.HasSuffix(c.column, "KiB"):
+		return strings.TrimSuffix(c.column, "KiB") + " KiB"
 	case c.load.rate > 0:
 		return withCommas(c.column[1:]) + " a second"
 	}
