@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -17,6 +18,8 @@ import (
 // second majority possible (R33).
 
 const twoMajorities = "two majorities have formed"
+
+var errAnswerLost = errors.New("the answer is lost")
 
 const (
 	replacedByRemoval event = "replacement after a removal"
@@ -30,11 +33,13 @@ const (
 	bootedElsewhere   event = "boot of a discarded machine at another address"
 	twinExamined      event = "search that reaches a discarded machine"
 	twinsParted       event = "partition between a member and its discarded machine"
+	joinerReset       event = "start without JoinCluster of an empty second voter"
 )
 
 var twinEvents = []event{
 	replacedByRemoval, replacedByAddress, replacedInPlace, added, staged, moved, readdressed, bootedInPlace, bootedElsewhere, twinExamined,
 	twinsParted, transferred, bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite,
+	moveUnacknowledged, succeededItself, ledAfterRival,
 }
 
 // twins is a test scenario with one cluster, in which several machines have the same server ID.
@@ -50,6 +55,13 @@ type twins struct {
 	ends, origins sync.Map
 
 	leaders sync.Map // from a term to the *drive of its leader
+
+	heldMove atomic.Pointer[heldMove]  // nil except during reelect
+	favorite atomic.Pointer[transport] // if set, the only server whose requests for votes arrive
+
+	// earlyVoter is the last machine for which a sole voter has called AddVoter while JoinCluster
+	// still kept it empty.
+	earlyVoter *server
 }
 
 // position identifies a log entry.
@@ -70,8 +82,9 @@ func playTwins(h *history) {
 	if !h.settle(replicas(w.servers)) {
 		return
 	}
-	h.takeSteps(24, w.writeAndCompare, w.replace, w.replace, w.replace, w.boot, w.boot, w.part, w.part, w.move, w.move, w.enlist,
-		w.snapshot, w.snapshotAll, w.transfer, w.crash, w.restart, w.restart, w.partition, w.heal, w.heal)
+	h.takeSteps(20, w.writeAndCompare, w.replace, w.replace, w.replace, w.boot, w.boot, w.part, w.part, w.move, w.move, w.enlist,
+		w.snapshot, w.snapshotAll, w.transfer, w.crash, w.restart, w.restart, w.partition, w.heal, w.heal,
+		w.reelect)
 	for _, old := range w.discarded {
 		w.stop(old)
 	}
@@ -136,15 +149,18 @@ func (w *twins) admits(c *call) bool {
 			w.fail(twoMajorities, "%s and %s both lead in term %d", first, c.from, req.Term)
 		}
 	}
-	return !w.isLeftOut(c)
+	return !w.isLeftOut(c) && !w.isHeldBack(c)
 }
 
 func (w *twins) answered(c *call) {
 	if _, isDiscarded := w.ends.Load(c.to.drive); isDiscarded && c.isSearch() && c.err == nil {
 		w.count(twinExamined)
 		if w.hidesReplacement(c) { // the sender has taken a snapshot meanwhile
-			c.err = errors.New("the answer is lost")
+			c.err = errAnswerLost
 		}
+	}
+	if c.err == nil && w.heldMove.Load().covers(c) {
+		c.err = errAnswerLost
 	}
 }
 
@@ -172,10 +188,14 @@ func (w *twins) writeAndCompare() {
 
 // --- The steps
 
-// replace gives a member's ID to an empty machine. The old one is dead, or keeps running. If the
-// change of members fails, the operator keeps the old machine.
-func (w *twins) replace() {
-	old := pick(w.history, w.servers)
+func (w *twins) replace() { w.replaceMachine(pick(w.history, w.servers)) }
+
+// replaceMachine gives a member's ID to an empty machine. The old one is dead, or keeps running. If
+// the change of members fails, the operator keeps the old machine.
+func (w *twins) replaceMachine(old *server) {
+	if !slices.Contains(w.servers, old) {
+		return // it has been replaced already
+	}
 	if !w.oneIn(4) {
 		w.note(crashed, old)
 		w.stop(old)
@@ -233,6 +253,9 @@ func (w *twins) enlist() {
 		case listed == srv.addr && slices.Contains(votersOf(leader.Raft), srv.id):
 		case listed == "" && isJoining: // the server asks to be added
 		case listed != "" && listed != srv.addr:
+			if isJoining && len(votersOf(leader.Raft)) == 1 {
+				w.earlyVoter = srv
+			}
 			w.change(readdressed, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
 		case listed == "" && w.oneIn(2):
 			w.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
@@ -330,7 +353,27 @@ func (w *twins) gather() error {
 			w.startAt(movedBack, srv, addr)
 		}
 	}
+	w.resetEarlyVoter(newest)
 	return errors.New("no leader can commit")
+}
+
+// resetEarlyVoter takes the manual's way out for a sole voter that has made an empty joiner its
+// second voter, and has then lost the lead. The joiner votes only after a leader has admitted it,
+// so it must start on an empty disk without JoinCluster. newest is the member with the newest log.
+func (w *twins) resetEarlyVoter(newest *server) {
+	srv := w.earlyVoter
+	if !slices.Contains(w.servers, srv) || srv.hasLog() {
+		return
+	}
+	voters := votersOf(newest.run.Raft)
+	if len(voters) != 2 || !slices.Contains(voters, srv.id) || newest.run.State() == raft.Leader {
+		return
+	}
+	w.earlyVoter = nil
+	w.stop(srv)
+	srv.drive = w.emptyDrive(w.lineage, srv.id)
+	srv.list = nil
+	w.startAt(joinerReset, srv, srv.addr)
 }
 
 // --- Machines and their addresses
