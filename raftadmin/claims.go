@@ -143,7 +143,7 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
 			words.Operands(c.ID), words.Operands(c.ID, c.Other), words.ShellQuote(addressof.Leader(*v.latestStatus)))
 	}
-	return fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
+	return c.Caution() + fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
 		"If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",
 		c.ID, c.Configured, c.Other, stop, remedy)
 }

@@ -53,6 +53,7 @@ func TestJudgeClaims(t *testing.T) {
 	const (
 		cases   = "If n3 was replaced, stop the old machine at 10.0.0.0:7000, and keep its files. Only if n3 has moved from 10.0.0.3:7000 to 10.0.0.0:7000, "
 		command = cases + "run: raftctl remove n3 10.0.0.2:7000 && raftctl add n3 10.0.0.0:7000 10.0.0.2:7000\n"
+		caution = "last seen at 10.0.0.0:7000. Check that it is still there before you remove anything, and keep it running"
 		manual  = cases + "see docs/guides/members.md#a-move-is-refused"
 	)
 	down := func() cluster { return healthy(3).dead(3) }
@@ -64,7 +65,7 @@ func TestJudgeClaims(t *testing.T) {
 	}{
 		{"the member runs", healthy(3).withOldMachine(), []string{command}},
 		{"the member is down", down().withOldMachine(), []string{command, "does not answer: "}},
-		{"a refusal alone", down().refusing(seatAddress, otherAddress), []string{command}},
+		{"a refusal alone", down().refusing(seatAddress, otherAddress), []string{caution, command}},
 		{"a refused server with the member's configuration", down().withMover().refusing(seatAddress, otherAddress), []string{command, "has the ID of another"}},
 		{"a non-voter", down().withOldMachine().change(2, func(s *raft.Status) { s.Members[2].Voter = false }), []string{cases + "call AddNonvoter"}},
 		{"no leader", healthy(3).leaderless().withOldMachine(), []string{manual, "waits for a majority"}},
@@ -172,7 +173,7 @@ func TestReplacedHost(t *testing.T) {
 }
 
 // followMoveAdvice runs the commands that raftctl status prints for a refused move. It repeats
-// them, because the leader refuses a removal while the other voter is late with an answer.
+// only a removal that the leader refuses while the other voter is late with an answer.
 func (s *hostSite) followMoveAdvice(status string) {
 	s.t.Helper()
 	var commands string
@@ -185,7 +186,10 @@ func (s *hostSite) followMoveAdvice(status string) {
 	for command := range strings.SplitSeq(commands, " && ") {
 		s.until("success of "+command, func() bool {
 			exit, text := raftctl(strings.Fields(command)[1:]...)
-			s.t.Log(text)
+			mayRepeat := strings.HasPrefix(command, "raftctl remove") && strings.Contains(text, "would leave the cluster unable to commit")
+			if exit != 0 && !mayRepeat {
+				s.t.Fatalf("%s exits with %d: %s", command, exit, text)
+			}
 			return exit == 0
 		})
 	}

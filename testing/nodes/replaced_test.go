@@ -420,6 +420,84 @@ func TestOriginalOfAMovedServerStaysOut(t *testing.T) {
 	})
 }
 
+// A server crashes before it has stored the record of its move, and returns at a third address. The
+// leader has lost its quorum meanwhile, and was elected again.
+func TestLeaderThatSucceedsItselfRemembersAMove(t *testing.T) {
+	for name, tt := range map[string]struct {
+		interrupt func(c *cluster, lead, other *node)
+		isFound   bool
+	}{
+		"a lost quorum": {func(c *cluster, lead, other *node) {
+			lead.loseQuorum(other)
+			other.start()
+		}, true},
+		"a restart": {func(c *cluster, lead, other *node) {
+			lead.loseQuorum(other)
+			lead.restart()
+			other.start()
+		}, false},
+		"another leader": {func(c *cluster, lead, other *node) {
+			c.must(lead.LeadershipTransferToServer(other.id, other.addr))
+			c.converge()
+			c.must(other.LeadershipTransferToServer(lead.id, lead.addr))
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				mover, other := followers[0], followers[1]
+				lead.apply("a")
+				c.converge()
+				lead.visit(mover)
+				for range 2 {
+					tt.interrupt(c, lead, other)
+					c.leaderOf(lead).apply("b")
+				}
+				move(mover)
+				if tt.isFound {
+					c.expect("a", "b", "b")
+				} else {
+					lead.awaitRefusal(mover)
+				}
+			})
+		})
+	}
+}
+
+// loseQuorum stops the last follower of the leader n. n keeps the longer log, so it alone can win
+// the next election.
+func (n *node) loseQuorum(follower *node) {
+	follower.stop()
+	n.c.want(n.Barrier(0), raft.ErrLeadershipLost)
+}
+
+// A refusal is logged once a minute, but the status must not name an address that the server has
+// left.
+func TestRefusalNamesTheLatestAddress(t *testing.T) {
+	for _, didMemberAnswer := range []bool{false, true} {
+		bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			old := followers[0]
+			lead.apply("a")
+			c.converge()
+			old.stop()
+			member := lead.replace(old)
+			if !didMemberAnswer {
+				member.stop()
+			}
+			move(old)
+			c.wait("a refusal", func() bool { return lead.refusal() != "" })
+			member.stop()
+			move(old)
+			began := time.Now()
+			lead.awaitRefusal(old)
+			if took := time.Since(began); took > 20*time.Second {
+				t.Errorf("the status has named the former address for %v", took)
+			}
+		})
+	}
+}
+
 // These are the ways out that docs/guides/members.md gives for a move that is refused.
 func TestRefusedMoveIsRepaired(t *testing.T) {
 	for name, tt := range map[string]struct {

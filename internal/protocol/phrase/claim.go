@@ -13,6 +13,13 @@ func (c Claim) String() string {
 	return fmt.Sprintf("the server at %s claims the ID of %s, whose configured address is %s,", c.Other, c.ID, c.Configured)
 }
 
+// Caution returns the sentences with which the advice on a claim begins. If a removal succeeds and
+// the addition fails, the cluster is left with one voter less.
+func (c Claim) Caution() string {
+	return fmt.Sprintf("A server with the ID %s was last seen at %s. Check that it is still there before you remove anything, "+
+		"and keep it running between a removal and the addition. ", c.ID, c.Other)
+}
+
 var claimPattern = regexp.MustCompile(Claim{ID: "(.+?)", Configured: "(.+?)", Other: "(.+?)"}.String() + " but ")
 
 // ReadClaim returns the claim in the report of a refusal, and whether the text has one.

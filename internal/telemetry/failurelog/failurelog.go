@@ -31,7 +31,7 @@ type history struct {
 	open     bool      // a failure has been logged, and no recovery since
 	failures int       // the number of failures since one was last logged
 	repeats  bool      // the current run has more than one failure
-	cause    error     // the text and the error of the line that was last logged
+	cause    error     // the text and the error of the latest failure, logged or not
 }
 
 // Func writes a log message at a fixed level, as a logger's Warn or Error method does.
@@ -50,7 +50,7 @@ func (t *Log) Failed(now time.Time, log Func, text string, args ...any) (told bo
 	if t.since.IsZero() || now.Sub(t.last) > 2*Interval {
 		t.since = now
 	}
-	t.last = now
+	t.last, t.cause = now, causeOf(text, args)
 	t.failures++
 	if now.Before(t.NextAt()) {
 		return false
@@ -61,7 +61,7 @@ func (t *Log) Failed(now time.Time, log Func, text string, args ...any) (told bo
 	if t.since != now {
 		args = append(args, "lasting", now.Sub(t.since).Round(time.Millisecond).String())
 	}
-	t.told, t.open, t.failures, t.cause = now, true, 0, causeOf(text, args)
+	t.told, t.open, t.failures = now, true, 0
 	log(text, args...)
 	return true
 }
@@ -76,7 +76,7 @@ func causeOf(text string, args []any) error {
 	return errors.New(text)
 }
 
-// Repeated returns the time and the logged cause of the latest failure, if that failure followed
+// Repeated returns the time and the cause of the latest failure, if that failure followed
 // another without a recovery in between. Otherwise cause is nil.
 func (t *Log) Repeated() (at time.Time, cause error) {
 	if !t.Lasts() || !t.repeats {
@@ -85,7 +85,7 @@ func (t *Log) Repeated() (at time.Time, cause error) {
 	return t.last, t.cause
 }
 
-// Recurring returns the logged cause of a failure that has recurred for the time Lasting, and was
+// Recurring returns the latest cause of a failure that has recurred for the time Lasting, and was
 // seen again within the last Interval. It suits failures whose end nobody reports.
 func (t *Log) Recurring(now time.Time) error {
 	if !t.Lasts() || t.last.Sub(t.since) < Lasting || now.Sub(t.last) > Interval {
@@ -107,6 +107,14 @@ func (t *Log) Over(now time.Time, log Func, text string, args ...any) {
 
 // Lasts reports whether there has been a failure and no recovery since.
 func (t *Log) Lasts() bool { return t.history != nil && !t.since.IsZero() }
+
+// LastAt returns when the latest failure occurred, or the zero time.
+func (t *Log) LastAt() time.Time {
+	if t.history == nil {
+		return time.Time{}
+	}
+	return t.last
+}
 
 // HasLogged reports whether a failure has ever been logged.
 func (t *Log) HasLogged() bool { return t.history != nil && !t.told.IsZero() }
