@@ -158,6 +158,35 @@ func TestAlone(t *testing.T) {
 	}
 }
 
+// A server advertises a host name, and its old address still works, so no leader records the move.
+func TestStatusNamesTheCallThatRecordsAMove(t *testing.T) {
+	t.Parallel()
+	for _, call := range []string{"AddVoter", "AddNonvoter"} {
+		addrs := child.FreeAddrs(t, 2)
+		leader := open(t, raftnode.Config{Dir: t.TempDir(), ID: "a", Advertise: addrs[0]})
+		config := raftnode.Config{Dir: t.TempDir(), ID: "b", Advertise: addrs[1], Join: addrs}
+		mover := open(t, config)
+		propose(t, mover, "a")
+		err := leader.AddServer(t.Context(), "b", raft.ServerAddress(addrs[1])) // waits for the promotion
+		if err == nil && call == "AddNonvoter" {
+			err = leader.DemoteVoter("b", 0, 0).Error()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		propose(t, mover, "b")
+		stop(t, mover)
+
+		_, port, _ := strings.Cut(addrs[1], ":")
+		config.Listen, config.Advertise = addrs[1], "localhost:"+port
+		config.Join = []string{addrs[0], config.Advertise}
+		problems := open(t, config).Status().Problems
+		if !slices.ContainsFunc(problems, func(p raft.Problem) bool { return strings.Contains(p.Error, "call "+call) }) {
+			t.Errorf("the problems do not name %s: %+v", call, problems)
+		}
+	}
+}
+
 // A service may call AddVoter itself, as with hashicorp/raft, for a server that is started with a
 // Join list.
 func TestAddVoterThatJoins(t *testing.T) {

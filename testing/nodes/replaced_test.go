@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -474,6 +475,7 @@ func (n *node) loseQuorum(follower *node) {
 // A refusal is logged once a minute, but the status must not name an address that the server has
 // left.
 func TestRefusalNamesTheLatestAddress(t *testing.T) {
+	need.Slow(t)
 	for _, didMemberAnswer := range []bool{false, true} {
 		bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 			lead, followers := c.split()
