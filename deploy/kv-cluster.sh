@@ -1,25 +1,60 @@
 # The manual's procedures use these shell functions. docs/guides/deployment.md says how to load them.
 # They read the file "servers" in the current directory, which has a line "ID HOST" for each server.
-# HOST is an IPv4 address or a host name.
+# HOST is an IPv4 address, an IPv6 address in brackets, or a host name. A comment begins with #.
+#
+# ssh gets /dev/null if it needs no input, because it would otherwise swallow the rest of a pasted block.
 
 export RAFTCTL_TLS="$PWD/ops.pem,$PWD/ca.crt" RAFTCTL_TOKEN_FILE="$PWD/token"
 
-ids() { awk 'NF { print $1 }' servers; }
-hosts() { awk 'NF { print $2 }' servers; }
-addresses() { hosts | sed 's/$/:7000/'; }
-join_list() { addresses | paste -s -d , -; }
-urls() { hosts | sed 's|.*|https://&:8000/raft/|' | paste -s -d ' ' -; }
-targets() { hosts | sed 's/.*/- targets: ["&:8000"]/'; }
+# read_servers prints the file with Unix line ends, and without a byte-order mark.
+read_servers() {
+	LC_ALL=C awk '{
+		sub(/^\357\273\277/, "")
+		sub(/\r$/, "")
+		gsub(/\r/, "\n")
+		print
+	}' servers
+}
+
+# list_servers prints "ID HOST" for each server. If a line is wrong, it lists none and fails.
+list_servers() {
+	read_servers | LC_ALL=C awk '
+		function refuse(reason) { problem = "line " NR " of the file servers " reason; exit }
+		{ sub(/#.*/, "") }
+		NF == 0 { next }
+		/[^\t -~]/ { refuse("is not plain ASCII: retype it, or save the file as UTF-8") }
+		NF != 2 || /[",;]/ { refuse("must have just an ID and a host: " $0) }
+		$2 !~ /^([A-Za-z0-9_.-]+|\[.+\])$/ { refuse("needs a host name, an IPv4 address or an [IPv6 address], without a port: " $0) }
+		seen[$1]++ { refuse("repeats the ID " $1) }
+		{ list = list $1 " " $2 "\n" }
+		END {
+			if (!problem && !list) problem = "the file servers lists no server"
+			if (problem) { print problem | "cat >&2"; exit 1 }
+			printf "%s", list
+		}'
+}
+
+ids() ( list=$(list_servers) && echo "$list" | cut -d ' ' -f 1 )
+hosts() ( list=$(list_servers) && echo "$list" | cut -d ' ' -f 2 )
+addresses() ( list=$(hosts) && echo "$list" | sed 's/$/:7000/' )
+join_list() ( list=$(addresses) && echo "$list" | paste -s -d , - )
+urls() ( list=$(hosts) && echo "$list" | sed 's|.*|https://&:8000/raft/|' | paste -s -d ' ' - )
+targets() ( list=$(hosts) && echo "$list" | sed 's/.*/- targets: ["&:8000"]/' )
 
 # host_of ID, address_of ID and url_of ID print the same for one server, and fail if it is not listed.
-host_of() {
-	awk -v id="$1" '$1 == id { print $2 }' servers | grep . || { echo "the file servers does not list $1" >&2; return 1; }
-}
+host_of() (
+	list=$(list_servers) || exit
+	echo "$list" | awk -v id="$1" '$1 == id { print $2 }' | grep . || { echo "the file servers does not list $1" >&2; exit 1; }
+)
 address_of() ( host=$(host_of "$1") && echo "$host:7000" )
 url_of() ( host=$(host_of "$1") && echo "https://$host:8000/raft/" )
 
-# unlist ID takes a server out of the file.
-unlist() { awk -v id="$1" '$1 != id' servers > servers.new && mv servers.new servers; }
+# unlist ID takes a server out of the file. It keeps the other lines, and ends the last one, so that you can append to it.
+unlist() {
+	list_servers > /dev/null &&
+		read_servers | awk -v id="$1" '$1 != id' > servers.new &&
+		mv servers.new servers
+}
 
 # leader_last prints the IDs in the order for a rolling restart.
 leader_last() (
@@ -42,13 +77,13 @@ install_server() (
 	host=$(host_of "$1") || exit
 	printf '%s\n' "ID=$1" "HOST=$host" "JOIN=$(join_list)" \
 		'KV_FLAGS=-tls-cert /etc/kv/server.pem -tls-ca /etc/kv/ca.crt -https' > "$1.env" &&
-		ssh "$1" 'getent passwd kv > /dev/null || useradd --system kv' &&
+		ssh "$1" 'getent passwd kv > /dev/null || useradd --system kv' < /dev/null &&
 		put bin/kv "$1:/usr/local/bin/kv" root 755 &&
 		put bin/raftctl "$1:/usr/local/bin/raftctl" root 755 &&
 		put token "$1:/etc/kv.token" kv 400 &&
 		put "$1.env" "$1:/etc/kv.env" root 644 &&
 		put deploy/kv.service "$1:/etc/systemd/system/kv.service" root 644 &&
-		ssh "$1" systemctl daemon-reload
+		ssh "$1" systemctl daemon-reload < /dev/null
 )
 
 # install_certificate ID gives a server the CA's certificate, and its own certificate and key.
@@ -58,11 +93,20 @@ install_certificate() {
 
 # install_ca makes the servers, the backup timer and Prometheus trust the certificates in ca.crt.
 install_ca() (
+	list_servers > /dev/null || exit
 	missed=
 	for id in $(ids); do put ca.crt "$id:/etc/kv/ca.crt" root 644 || missed="$missed $id"; done
 	put ca.crt backups:/etc/kv-backup/ca.crt root 644 || missed="$missed backups"
 	put ca.crt monitor:/etc/prometheus/raft-ca.crt root 644 || missed="$missed monitor"
 	[ -z "$missed" ] || { echo "install_ca has failed for$missed" >&2; exit 1; }
+)
+
+# update_join_lists gives each server the present join list, for its next start.
+update_join_lists() (
+	list=$(join_list) || exit
+	missed=
+	for id in $(ids); do ssh "$id" "sed -i 's/^JOIN=.*/JOIN=$list/' /etc/kv.env" < /dev/null || missed="$missed $id"; done
+	[ -z "$missed" ] || { echo "update_join_lists has failed for$missed" >&2; exit 1; }
 )
 
 # wait_until_well prints the cluster's status every second, until all is well.
@@ -86,20 +130,22 @@ one_at_a_time() (
 	wait_until_well
 )
 
-restart_server() { ssh "$1" systemctl restart kv; }
+restart_server() { ssh "$1" systemctl restart kv < /dev/null; }
 
 # reboot_machine NAME reboots a machine, and waits until it is back.
 reboot_machine() (
-	before=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) || exit
+	before=$(ssh "$1" cat /proc/sys/kernel/random/boot_id < /dev/null) || exit
 	# The command can fail although the reboot has begun.
-	ssh "$1" systemctl reboot || true
+	ssh "$1" systemctl reboot < /dev/null || true
 	echo "waiting for $1 to boot again" >&2
-	until now=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) && [ "$now" != "$before" ]; do sleep 1; done
+	until now=$(ssh "$1" cat /proc/sys/kernel/random/boot_id < /dev/null) && [ "$now" != "$before" ]; do sleep 1; done
 )
 
 # move_aside ID stops a server, and moves its files into a subdirectory.
 move_aside() {
-	ssh "$1" systemctl stop kv && ssh "$1" sudo -u kv sh <<'END'
+	# Without sudo, fail before the server is stopped.
+	ssh "$1" sudo -u kv true < /dev/null || return
+	ssh "$1" systemctl stop kv < /dev/null && ssh "$1" sudo -u kv sh <<'END'
 cd /var/lib/kv && old=$(mktemp -d damaged-XXXXXX) &&
 find . -mindepth 1 -maxdepth 1 ! -name "damaged-*" ! -name lost+found -exec sh -c "mv \"\$@\" $old" sh {} + &&
 echo "moved to $old"
@@ -107,10 +153,10 @@ END
 }
 
 # list_backups prints the names of the timer's backups, the newest first.
-list_backups() { ssh backups 'cd /var/lib/kv-backup && ls -t kv-*.snap'; }
+list_backups() { ssh backups 'cd /var/lib/kv-backup && ls -t kv-*.snap' < /dev/null; }
 
 # back_up_now runs the timer's job, and prints the name of the new backup.
-back_up_now() { ssh backups systemctl start kv-backup && list_backups | sed -n 1p; }
+back_up_now() { ssh backups systemctl start kv-backup < /dev/null && list_backups | sed -n 1p; }
 
 # ask_alertmanager ARGUMENT... runs amtool on the only machine that can reach Alertmanager.
 ask_alertmanager() { ssh monitor amtool --alertmanager.url=http://localhost:9093 "$(printf '%q ' "$@")"; }

@@ -324,6 +324,7 @@ addresses() { printf '%s\n' $ADDRESSES; }
 address_of() { addresses | sed -n "${1#n}p"; }
 url_of() { echo "$HANDLERS/$1/raft/"; }
 urls() { for id in $(ids); do url_of $id; done; }
+update_join_lists() { :; }
 backup=kv-20260131-031700-42.snap
 ssh() {
 	local id=$1; shift
@@ -341,6 +342,9 @@ PATH=$GOBIN:$PATH
 
 // tlsArguments matches what docs/README.md tells operators without TLS to leave out.
 var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
+
+// dryRun matches the commands that exit with 2 because they lack -yes.
+var dryRun = regexp.MustCompile(`(?m)^ *raftctl (restore [^-]|remove \$server ).*$`)
 
 // choice matches a line with which the reader chooses a server for the following blocks.
 var choice = regexp.MustCompile(`(?m)^\w+=n\d\n`)
@@ -366,7 +370,7 @@ func (s *site) run(t *testing.T, dir, block string) {
 		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)
 	}
 	block = strings.ReplaceAll(block, "&&\n", ";\n") // bash -e ignores a failure before &&
-	block = regexp.MustCompile(`(?m)# .* exits with 2$`).ReplaceAllLiteralString(block, "&& exit 1 || [ $? = 2 ]")
+	block = dryRun.ReplaceAllString(block, "$0 && exit 1 || [ $$? = 2 ]")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)

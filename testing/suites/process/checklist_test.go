@@ -11,6 +11,7 @@ import (
 // The checklist leads to a cluster that is encrypted, backed up and watched. It survives a rolling
 // restart without a page, and the rehearsed outage reaches the pager and can be silenced. After two
 // servers are lost, it recovers what the survivor had. So does a new cluster, from a backup.
+// Each time, one server gets a new machine with another address.
 func TestChecklist(t *testing.T) {
 	d := newDeployment(t)
 	restart, outage := d.deploy()
@@ -59,14 +60,17 @@ func TestChecklist(t *testing.T) {
 	}
 
 	d.follow(procedure(t, "backups.md#fetch-a-nightly-backup")...)
-	for _, b := range blocksIn(manualSection(t, "lost-quorum.md#recover-from-the-survivors")) {
-		d.run(b.commands)
-	}
+	d.replaceMachine(n3, "127.0.0.17")
+	d.run("survivor=n1")
+	d.recoverFromStep(1)
 	d.checkWrites(had, "the recovery")
+	d.checkAgreement(firstServers)
 
 	d.run("back_up_now")
+	d.replaceMachine(n3, "127.0.0.18")
 	d.follow(procedure(t, "backups.md#restore-into-a-new-cluster")...)
 	d.checkWrites(had, "the restore")
+	d.checkAgreement(firstServers)
 	if out, _ := d.shell("raftctl restore $backup $(urls)"); !strings.Contains(out, "of another cluster") {
 		t.Errorf("the cluster is not a new one:\n%s", out)
 	}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -41,9 +42,77 @@ func blockWith(t *testing.T, target, text string) string {
 	return ""
 }
 
+// Without bracketed paste, the rest of a block waits in the shell's input, where ssh can read it.
+func TestPastedBlocksRunWhole(t *testing.T) {
+	const standIns = `
+ssh() { [ ! /dev/stdin -ef block ] || cat >> swallowed; echo 0; }
+for name in raftctl curl openssl kubectl go put issue; do eval "$name() { :; }"; done
+sleep() { exit; }
+touch issue.sh swallowed ca.crt old-ca.crt
+export HOME=$PWD new=n3 old=n3 server=n3 survivor=n3 machine=n3 host=localhost backup=b
+export -f $(compgen -A function)`
+	names := []string{"ssh"}
+	for _, m := range regexp.MustCompile(`(?m)^(\w+)\(\)`).FindAllStringSubmatch(readText(t, repository+"/deploy/kv-cluster.sh"), -1) {
+		names = append(names, m[1])
+	}
+	mayCallSSH := regexp.MustCompile(`\b(` + strings.Join(names, "|") + `)\b`)
+	pages, err := filepath.Glob(repository + "/docs/guides/*.md")
+	must(t, err)
+	for _, page := range pages {
+		for _, text := range fence.FindAllString(readText(t, page), -1) {
+			if !strings.Contains(text, "```sh") || !mayCallSSH.MatchString(text) {
+				continue
+			}
+			commands := blocksIn(text)[0].commands
+			if isOneLine := !strings.Contains(strings.TrimSpace(commands), "\n"); isOneLine {
+				continue
+			}
+			save := "cat > block <<'BLOCK'" + commands + "BLOCK"
+			if lost := paste(t, standIns, save, "bash --norc < block &> /dev/null", "cat swallowed"); lost != "" {
+				t.Errorf("in %s, ssh swallows\n%s", filepath.Base(page), lost)
+			}
+		}
+	}
+}
+
+func TestListOfServersMayComeFromAnyEditor(t *testing.T) {
+	const write = `printf '\357\273\277n1 10.0.0.1\r\n\r\n# n9 gone\r\n n2\tkv2.test # rack 2\r\nn3 [fd00::3]' > servers`
+	add := blockWith(t, "members.md#add-a-server", "install_server")
+	issue := blockWith(t, "certificates.md#issue-the-certificates", "issue.sh")
+	for commands, want := range map[string]string{
+		"ids; host_of n1":                     "n1\nn2\nn3\n10.0.0.1\n",
+		"join_list":                           "10.0.0.1:7000,kv2.test:7000,[fd00::3]:7000\n",
+		"unlist n1; ids; grep -c '#' servers": "n2\nn3\n2\n",
+		"new=n4 host=kv4.test; install_server() { ids; }" + add:                             "n1\nn2\nn3\nn4\n",
+		"openssl() { :; }; {" + issue + "} 2> /dev/null; sed -n s/subjectAltName=//p *.ext": "DNS:n1,IP:10.0.0.1\nDNS:n2,DNS:kv2.test\nDNS:n3,IP:fd00::3\nDNS:ops\n",
+	} {
+		if out := paste(t, write, commands); out != want {
+			t.Errorf("%s\nprints %q, want %q", commands, out, want)
+		}
+	}
+}
+
+// An empty or partial list would end the monitoring and the backups.
+func TestWrongListOfServersReachesNoMachine(t *testing.T) {
+	for _, line := range []string{"n4", "n4 10.0.0.4n5 10.0.0.5", "n4 10.0.0.4:7000", "n4, 10.0.0.4", "n3 10.0.0.4", "n4\u00a0 10.0.0.4"} {
+		for _, b := range blocksIn(manualSection(t, "members.md#update-the-lists-of-servers")) {
+			out := paste(t, "echo '"+line+"' >> servers", b.commands)
+			if !strings.Contains(out, "line 4 of the file servers") || strings.Contains(out, "ssh ") {
+				t.Errorf("the line %q should stop%s\nThe output is:\n%s", line, b.commands, out)
+			}
+		}
+	}
+}
+
+func TestServerWithoutSudoIsNotStopped(t *testing.T) {
+	if out := paste(t, `ssh() { [ $2 != sudo ] && echo "$*"; }`, "move_aside n1 || echo failed"); out != "failed\n" {
+		t.Errorf("move_aside should only fail:\n%s", out)
+	}
+}
+
 // The leader refuses a removal if the cluster needs the server for its quorum.
 func TestRefusedRemovalLeavesTheServerRunning(t *testing.T) {
-	commands := []string{"raftctl() { return 2; }"}
+	commands := []string{"raftctl() { [ $1 != remove ]; }"}
 	for _, b := range blocksIn(manualSection(t, "members.md#remove-a-server")) {
 		commands = append(commands, b.commands)
 	}
@@ -52,10 +121,10 @@ func TestRefusedRemovalLeavesTheServerRunning(t *testing.T) {
 	}
 }
 
-// Installing fails at first if the new machine does not accept the operator's key yet.
+// Installing fails at first if the host is mistyped, or does not accept the operator's key yet.
 func TestAddingAServerAgainListsItOnce(t *testing.T) {
 	add := blockWith(t, "members.md#add-a-server", "install_server")
-	out := paste(t, "new=n4 host=10.0.0.4", "ssh() { return 255; }", add, add, "grep -v KV_FLAGS n4.env")
+	out := paste(t, "new=n4 host=10.0.0.44", "ssh() { return 255; }", add, "host=10.0.0.4", add, add, "grep -v KV_FLAGS n4.env")
 	if want := "ID=n4\nHOST=10.0.0.4\nJOIN=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000,10.0.0.4:7000\n"; out != want {
 		t.Errorf("the settings are\n%s\nwant\n%s", out, want)
 	}
@@ -104,8 +173,8 @@ func TestNewCAIsNotInstalledWithoutTheOldOne(t *testing.T) {
 
 // The machine still answers after the command, and then for a while it does not.
 func TestRebootWaitsForTheNextBoot(t *testing.T) {
-	const ssh = `ssh() { read -r answer; [ $answer != down ] || return 255; echo $answer; }`
-	out := paste(t, ssh, "sleep() { :; }", `printf '%s\n' old down old down new unread | { reboot_machine n1 2> /dev/null && cat; }`)
+	const ssh = `ssh() { read -r answer <&3; [ $answer != down ] || return 255; echo $answer; }`
+	out := paste(t, ssh, "sleep() { :; }", `printf '%s\n' old down old down new unread | { reboot_machine n1 3<&0 2> /dev/null && cat; }`)
 	if out != "unread\n" {
 		t.Errorf("the wait should end at the new boot ID, but these answers are left:\n%s", out)
 	}

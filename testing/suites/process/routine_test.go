@@ -27,6 +27,7 @@ func TestRoutineWork(t *testing.T) {
 			}
 		}
 		d.checkAgreement(members)
+		d.checkNothingHasPaged()
 		t.Logf("%s has taken %.1f s", target, time.Since(began).Seconds())
 	}
 	// replaces checks that a task changes some of the operator's files.
@@ -82,6 +83,7 @@ func TestRoutineWork(t *testing.T) {
 		return slices.Equal(d.query("raft_is_leader == 1", "instance"), []string{d.address(n4, "8000")})
 	})
 	d.checkAgreement(members)
+	d.checkNothingHasPaged()
 
 	members = []string{n1, n2, n4}
 	do("members.md#remove-a-server", nil)
@@ -132,7 +134,7 @@ func TestRoutineWork(t *testing.T) {
 }
 
 // checkAgreement checks that all machines have the operator's present secrets and know the members,
-// that no other server runs, that a backup succeeds, and that nothing has paged.
+// that no other server runs, that a backup succeeds, and that Prometheus reaches every member.
 func (d *deployment) checkAgreement(members []string) {
 	d.t.Helper()
 	expect := func(what, got, want string) {
@@ -175,5 +177,4 @@ func (d *deployment) checkAgreement(members []string) {
 	}
 	d.run("ssh backups systemctl start kv-backup")
 	d.awaitCalm(members...)
-	d.checkNothingHasPaged()
 }

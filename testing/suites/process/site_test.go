@@ -118,12 +118,13 @@ func (d *deployment) await(what string, isDone func() bool) {
 	}
 }
 
-// standIns precedes each block of commands. Like the real ssh, this one starts a shell that has
-// neither the operator's variables nor the functions. The file "shell" carries those, and the
-// directory, from one block to the next.
+// standIns precedes each block of commands. Like the real ssh, this one reads all of its input, and
+// starts a shell that has neither the operator's variables nor the functions. The file "shell"
+// carries those, and the directory, from one block to the next.
 const standIns = `
 ssh() (
 	cd "$SITE/$1" || exit 255
+	trap 'cat > /dev/null' EXIT
 	shift
 	unset RAFTCTL_TLS RAFTCTL_TOKEN_FILE
 	PATH=$PWD/usr/local/bin:${PATH#*:} bash -c "$(declare -f systemctl apt-get sudo getent useradd chown sync); $*"
@@ -160,24 +161,28 @@ func (d *deployment) command(ctx context.Context, machine string, env []string, 
 
 var (
 	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\bn\d\b`)
-	exitsWith = regexp.MustCompile(`(?m)# .* exits with (\d)$`)
+
+	// dryRun matches a command that exits with 2 because it lacks -yes.
+	dryRun = regexp.MustCompile(`(?m)^raftctl restore [^-].*$`)
 
 	// mayLag matches the checks that change nothing, and whose answer takes a while to be right.
 	mayLag = regexp.MustCompile(`promtool query|alert query`)
 )
 
-// shell runs commands in the operator's shell.
+// shell pastes commands into the operator's shell.
 func (d *deployment) shell(commands string) (output string, err error) {
 	commands = d.local.Replace(choice.ReplaceAllStringFunc(commands, ownChoices.Replace))
 	if name := otherSite.FindString(commands); name != "" {
 		return "", fmt.Errorf("the test has no stand-in for %s", name)
 	}
-	commands = strings.ReplaceAll(commands, "&&\n", ";\n") // bash -e ignores a failure before &&
-	commands = exitsWith.ReplaceAllString(commands, "&& exit 1 || [ $$? = $1 ]")
+	commands = strings.ReplaceAll(commands, "&&\n", "; ") // bash -e ignores a failure before &&
+	commands = dryRun.ReplaceAllString(commands, "$0 && exit 1 || [ $$? = 2 ]")
 	ctx, cancel := context.WithTimeout(d.t.Context(), 2*recovery)
 	defer cancel()
 	env := []string{"SITE=" + d.dir, "HOME=" + d.file("ops", ""), "SYSTEMD=" + d.systemd.server.URL}
-	out, err := d.command(ctx, "ops", env, "bash", "--norc", "-euc", standIns+commands).CombinedOutput()
+	cmd := d.command(ctx, "ops", env, "bash", "--norc", "-eu")
+	cmd.Stdin = strings.NewReader(standIns + commands)
+	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
