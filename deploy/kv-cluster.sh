@@ -17,11 +17,13 @@ read_servers() {
 }
 
 # list_servers prints "ID HOST" for each server. If a line is wrong, it lists none and fails.
+# With an ID as its argument, it does not check that server's lines.
 list_servers() {
-	read_servers | LC_ALL=C awk '
+	read_servers | LC_ALL=C awk -v unchecked="${1-}" '
 		function refuse(reason) { problem = "line " NR " of the file servers " reason; exit }
 		{ sub(/#.*/, "") }
 		NF == 0 { next }
+		$1 == unchecked { list = list $0 "\n"; next }
 		/[^\t -~]/ { refuse("is not plain ASCII: retype it, or save the file as UTF-8") }
 		NF != 2 || /[",;]/ { refuse("must have just an ID and a host: " $0) }
 		$2 !~ /^([A-Za-z0-9_.-]+|\[.+\])$/ { refuse("needs a host name, an IPv4 address or an [IPv6 address], without a port: " $0) }
@@ -51,7 +53,7 @@ url_of() ( host=$(host_of "$1") && echo "https://$host:8000/raft/" )
 
 # unlist ID takes a server out of the file. It keeps the other lines, and ends the last one, so that you can append to it.
 unlist() {
-	list_servers > /dev/null &&
+	list_servers "$1" > /dev/null &&
 		read_servers | awk -v id="$1" '$1 != id' > servers.new &&
 		mv servers.new servers
 }
@@ -110,10 +112,10 @@ update_join_lists() (
 )
 
 # wait_until_well prints the cluster's status every second, until all is well.
-wait_until_well() { until raftctl status $(addresses); do sleep 1; done; }
+wait_until_well() { list_servers > /dev/null && until raftctl status $(addresses); do sleep 1; done; }
 
 # wait_until_spare ID waits until the cluster can do without that server.
-wait_until_spare() { until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
+wait_until_spare() { list_servers > /dev/null && until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
 
 # one_at_a_time COMMAND [ID...] runs "COMMAND ID" for those servers or for all, once the cluster can do without each. The
 # command must not return before the server has stopped. A failure ends the loop, because the server may be about to stop,
@@ -124,7 +126,7 @@ one_at_a_time() (
 	[ $# -gt 0 ] || set -- $(leader_last)
 	for id in "$@"; do
 		shift
-		wait_until_spare "$id"
+		wait_until_spare "$id" || exit
 		"$action" "$id" || { echo "$action has failed for $id; not tried: ${*:-none}" >&2; exit 1; }
 	done
 	wait_until_well
