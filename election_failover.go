@@ -272,7 +272,7 @@ func (s *failureDetector) campaignIfBacked() bool {
 	if s.env.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
 		return false
 	}
-	s.poll.winPreVote()
+	s.poll.tallyPreVote(s.env.localID) // completes the quorum
 	return true
 }
 

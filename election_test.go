@@ -351,6 +351,19 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
+func TestFastFailoverLogsItsOwnPreVote(t *testing.T) {
+	s := newStage(t)
+	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n3 n1", "lost n2 n1"} {
+		s.do(strings.Fields(line))
+	}
+	var log strings.Builder
+	s.node("n2").raft.telemetry.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	s.run(nil)
+	if want := "tally=2 refused=0 votesNeeded=2"; !strings.Contains(log.String(), want) {
+		t.Errorf("the log lacks %q:\n%s", want, &log)
+	}
+}
+
 // If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not
 // ask that voter again (R21). A hashicorp/raft voter would keep refusing until its own timer fires,
 // and would log each refusal.
