@@ -30,7 +30,7 @@ const (
 	peerGRPC = peerPrefix + "grpc"
 )
 
-// jobTimeout is the time limit for running one test cluster.
+// jobTimeout is the time limit for running one test cluster, in addition to its -duration.
 const jobTimeout = 8 * time.Minute
 
 // job describes one test cluster. All clusters start from the same options, and the tune function
@@ -184,11 +184,11 @@ func (m matrix) run(ctx context.Context) error {
 
 // job runs one cluster.
 func (m matrix) job(ctx context.Context, j job, out io.Writer) (stats, error) {
-	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
-	defer cancel()
 	o := m.options
 	o.mix, o.out = j.mix, prefixed{j.name, out}
 	j.tune(&o)
+	ctx, cancel := context.WithTimeout(ctx, jobTimeout+o.duration)
+	defer cancel()
 	return run(ctx, o)
 }
 
