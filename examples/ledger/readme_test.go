@@ -87,11 +87,7 @@ type operator struct {
 var accounts = []string{"ann", "bob", "cy", "dee", "eve", "flo"}
 
 func newOperator(t *testing.T, ids string) *operator {
-	for _, tool := range []string{"sh", "curl", "find"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("the README's commands need %s: %v", tool, err)
-		}
-	}
+	need.Tools(t, "sh", "curl", "find")
 	t.Parallel()
 	o := &operator{t, startHosts(t, ids, serveOnLoopback), t.TempDir()}
 	self, err := os.Executable()

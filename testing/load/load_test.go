@@ -4,6 +4,7 @@
 package load
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 	metrics "github.com/armon/go-metrics"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 var (
@@ -25,7 +27,7 @@ var (
 
 func TestBurstOfCallsKeepsTheLeader(t *testing.T) {
 	if *calls == 0 {
-		t.Skip("this test needs an idle machine; run it with -load.calls")
+		need.Missing(t, "load", errors.New("this test needs an idle machine; run it with -load.calls"))
 	}
 	for name, sink := range map[string]metrics.MetricSink{
 		"InmemSink": metrics.NewInmemSink(10*time.Second, time.Minute),
@@ -84,7 +86,7 @@ func TestCallsAreCountedBehindTheLeader(t *testing.T) {
 
 func TestLargeEntriesKeepTheLeader(t *testing.T) {
 	if *entryMiB == 0 {
-		t.Skip("this test needs an idle machine; run it with -load.mib")
+		need.Missing(t, "load", errors.New("this test needs an idle machine; run it with -load.mib"))
 	}
 	servers := startCluster(t, 3)
 	leader, command := servers[0], make([]byte, *entryMiB<<20)

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 var snapshotMiB = flag.Uint64("snapshot.mib", 0, "run TestMixedWordSizes with a snapshot of this size; TMPDIR needs room for three")
@@ -24,7 +26,7 @@ var snapshotMiB = flag.Uint64("snapshot.mib", 0, "run TestMixedWordSizes with a 
 // of 16 digits. Then each program continues on the other's directory.
 func TestMixedWordSizes(t *testing.T) {
 	if *snapshotMiB == 0 {
-		t.Skip("needs -snapshot.mib, because it builds the library for two platforms")
+		need.Missing(t, "wordsize", errors.New("needs -snapshot.mib, because it builds the library for two platforms"))
 	}
 	narrow, wide := build(t, "386"), build(t, "amd64")
 	t.Run("386 sends", func(t *testing.T) { exchange(t, narrow, wide) })

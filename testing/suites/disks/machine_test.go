@@ -33,6 +33,7 @@ var fileSystems = map[string][]string{
 // newMachine starts a machine with an empty file system.
 func newMachine(t *testing.T, system string, seed uint64) *machine {
 	t.Helper()
+	needRack(t)
 	m := &machine{t: t, system: system, image: filepath.Join(t.TempDir(), "image"), dir: t.TempDir()}
 	must(t, errors.Join(os.WriteFile(m.image, nil, 0o600), os.Truncate(m.image, diskSize)))
 	must(t, command(append(fileSystems[system], m.image)...))

@@ -57,6 +57,9 @@ const (
 // rack is the tests' RPC connection to the Rack, the process that serves the simulated disks.
 var rack *rpc.Client
 
+// errNoRack says why rack is nil.
+var errNoRack error
+
 func TestMain(m *testing.M) {
 	switch os.Getenv(roleVariable) {
 	case roleRack:
@@ -69,16 +72,26 @@ func TestMain(m *testing.M) {
 	default:
 		flag.Parse()
 		if *runs == 0 && *clusters == 0 {
-			fmt.Println("skipped: -runs and -clusters set the number of histories; make soak sets both")
+			errNoRack = errors.New("needs -runs or -clusters; make soak PART=disks sets both")
+			m.Run()
 			return
 		}
 		err := runRackAndTests()
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) || err != nil && need.IsRequired(need.Mount) {
+		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 			fmt.Println(err)
 			os.Exit(1)
 		} else if err != nil {
-			fmt.Println("skipped: these tests need root, FUSE and loop devices:", err)
+			errNoRack = fmt.Errorf("needs root, FUSE and loop devices: %w", err)
+			m.Run()
 		}
+	}
+}
+
+// needRack ends the test unless this process has a rack.
+func needRack(t *testing.T) {
+	t.Helper()
+	if rack == nil {
+		need.Missing(t, "disks", errNoRack)
 	}
 }
 

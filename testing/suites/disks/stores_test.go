@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -15,6 +16,10 @@ func TestStores(t *testing.T) { runHistories(t, *runs, live) }
 // For each kind of store on each file system, runHistories makes count calls to the function run.
 // Each call tests one random sequence of operations and faults.
 func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system string, seed uint64, sum *tally)) {
+	needRack(t)
+	if count == 0 {
+		need.Missing(t, "disks", errors.New("no histories: -runs sets those of stores, and -clusters those of clusters"))
+	}
 	for system, tool := range fileSystems {
 		if system == "xfs" && !*xfs {
 			t.Log("skipped xfs: failing disks can crash the kernel there; use -xfs on a machine that you can reboot")

@@ -44,6 +44,7 @@ func TestGuards(t *testing.T) {
 	}
 	m := matrix{unguarded: []string{releases[0], unguardedRelease}}
 	if err := checkRelease(t.Context(), defaultPeers(), unguardedRelease); err != nil {
+		need.FailIfRequired(t, need.History, err)
 		t.Log(err)
 		m.unguarded = releases[:1]
 	}

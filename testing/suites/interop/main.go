@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 func main() {
@@ -52,6 +54,10 @@ func main() {
 		m := matrix{releases: split(*against), earlier: split(*against), parallel: *parallel, options: o}
 		for _, name := range ownReleases {
 			if err := checkRelease(ctx, o.peers, name); err != nil {
+				if need.IsRequired(need.History) {
+					fmt.Fprintln(os.Stderr, err)
+					os.Exit(1)
+				}
 				fmt.Println("SKIPPED:", err)
 				continue
 			}
