@@ -47,43 +47,31 @@ SOAKSNAPSHOT := 10240
 #   sweep     every file operation of raftnode and of a host, failing in every way
 #   endure    an hour with each slow or stopped part of each kind of server
 #   regions   healthy clusters that are far apart, dial slowly or are busy
-#   rest      upgrades, the exhaustive search, crashes, damage, failing disks, real processes and a large snapshot
+#   rest      all parts of SOAKREST
 SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 
-.PHONY: soak $(addprefix soak/,$(SOAKPARTS))
+# PART may also name one of these. Give a new part a job in .github/workflows/scheduled.yml.
+#
+#   upgrades  simulated upgrades of a service
+#   explore   the exhaustive search
+#   timing    a living leader for SOAKHOURS, distant servers and slow disks
+#   crashes   the crash states and damaged files of each store
+#   snapshot  a snapshot of SOAKSNAPSHOT MiB
+#   wordsize  a 32-bit and a 64-bit server, on linux/amd64
+#   load      bursts of calls and large entries; needs an idle machine
+#   services  raftnode, raftonce, raftstate and examples/locks under faults and kills
+#   disks     small disks and failing block devices; needs root
+#   fuzz      each fuzz test for SOAKTIME, guided by coverage
+#   groups    hosts with up to 1000 groups
+#   process   processes of examples/kv under all faults; full disks need root
+#   interop   mixed clusters with hashicorp/raft
+SOAKREST := upgrades explore timing crashes snapshot wordsize load services disks fuzz groups process interop
+
+.PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))
 
 soak: $(addprefix soak/,$(or $(PART),$(SOAKPARTS)))
 
-soak/rest:
-	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
-	$(MAKE) explore
-	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))
-	CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Creation' . ./raftboltdb ./testing/nodes)
-	$(call run_selected,-run LargeSnapshot ./testing/nodes -snapshot.mib $(SOAKSNAPSHOT))
-	[ "$$(go env GOOS GOARCH | xargs)" != 'linux amd64' ] || go test -count=1 -timeout 10h -v ./testing/wordsize -snapshot.mib 2200
-	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
-	$(call run_selected,-run TestDistantLatency ./testing/nodes ./raftgroups -distance.full)
-	cd raftgrpc && $(call run_selected,-run TestDistantLatency . -distance.full)
-	$(call run_selected,-run TestNodeSlowDisks ./testing/nodes -slow 50)
-	$(call run_selected,-run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES))
-	$(call run_selected,-run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES))
-	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Damage' . -damages $(SOAKDAMAGES)))
-	$(call run_selected,-run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES))
-	$(call run_selected,-run TestLeaderKills ./raftonce -kills $(SOAKKILLS))
-	$(call run_selected,-run 'TestLeaderKills|AgainstModel|SnapshotPause|ManyTimers|RandomClocks' ./raftstate -clocks 1000 -kills $(SOAKKILLS) -seeds 100 -rows 10000000 -timers 1000000)
-	$(call run_selected,-run TestProcesses ./examples/locks -duration $(SOAKTIME))
-	$(call run_selected,-run TestSmallDisks ./raftnode -space.duration 10m -space.pause 60ms)
-	cd testing/suites/disks && go test -count=1 -timeout 10h -v . -runs $(SOAKDISKS) -clusters $(SOAKDISKCLUSTERS) -xfs=$(SOAKXFS)
-	$(MAKE) fuzz FUZZTIME=$(SOAKTIME)
-	go run ./testing/groups -groups 1000 -time $(SOAKTIME) faults
-	go run ./testing/groups -groups 1000 starve
-	go run ./testing/groups -groups 100 heap
-	go run ./testing/groups -groups 1000 heap rolling
-	$(call run_selected,-run RollingRestart ./raftgroups -rolling.groups 1000 -rolling.rest 1h)
-	cd testing/suites/process && go run . $(RACE) -nodes 5 -duration $(SOAKTIME)
-	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
-	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
-	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
+soak/rest: $(addprefix soak/,$(SOAKREST))
 
 soak/sim:
 	$(call run_selected,-run '^TestSim(Groups)?$$' . -sim.first $(SOAKFIRST) -sim.seeds $(SOAKSEEDS))
@@ -116,3 +104,58 @@ soak/endure:
 soak/regions:
 	$(call run_selected,./testing/regions -regions.rows 0)
 	cd raftgrpc && $(call run_selected,-run TestHealthy .)
+
+soak/upgrades:
+	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
+
+soak/explore:
+	$(MAKE) explore
+
+soak/timing:
+	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))
+	$(call run_selected,-run TestDistantLatency ./testing/nodes ./raftgroups -distance.full)
+	cd raftgrpc && $(call run_selected,-run TestDistantLatency . -distance.full)
+	$(call run_selected,-run TestNodeSlowDisks ./testing/nodes -slow 50)
+
+soak/crashes:
+	CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Creation' . ./raftboltdb ./testing/nodes)
+	$(call run_selected,-run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES))
+	$(call run_selected,-run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES))
+	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Damage' . -damages $(SOAKDAMAGES)))
+
+soak/snapshot:
+	$(call run_selected,-run LargeSnapshot ./testing/nodes -snapshot.mib $(SOAKSNAPSHOT))
+
+soak/wordsize:
+	[ "$$(go env GOOS GOARCH | xargs)" != 'linux amd64' ] || go test -count=1 -timeout 10h -v ./testing/wordsize -snapshot.mib 2200
+
+soak/load:
+	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
+
+soak/services:
+	$(call run_selected,-run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES))
+	$(call run_selected,-run TestLeaderKills ./raftonce -kills $(SOAKKILLS))
+	$(call run_selected,-run 'TestLeaderKills|AgainstModel|SnapshotPause|ManyTimers|RandomClocks' ./raftstate -clocks 1000 -kills $(SOAKKILLS) -seeds 100 -rows 10000000 -timers 1000000)
+	$(call run_selected,-run TestProcesses ./examples/locks -duration $(SOAKTIME))
+
+soak/disks:
+	$(call run_selected,-run TestSmallDisks ./raftnode -space.duration 10m -space.pause 60ms)
+	cd testing/suites/disks && go test -count=1 -timeout 10h -v . -runs $(SOAKDISKS) -clusters $(SOAKDISKCLUSTERS) -xfs=$(SOAKXFS)
+
+soak/fuzz:
+	$(MAKE) fuzz FUZZTIME=$(SOAKTIME)
+
+soak/groups:
+	go run ./testing/groups -groups 1000 -time $(SOAKTIME) faults
+	go run ./testing/groups -groups 1000 starve
+	go run ./testing/groups -groups 100 heap
+	go run ./testing/groups -groups 1000 heap rolling
+	$(call run_selected,-run RollingRestart ./raftgroups -rolling.groups 1000 -rolling.rest 1h)
+
+soak/process:
+	cd testing/suites/process && go run . $(RACE) -nodes 5 -duration $(SOAKTIME)
+	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
+	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
+
+soak/interop:
+	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)

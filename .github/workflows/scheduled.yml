@@ -14,8 +14,6 @@ jobs:
       matrix:
         include:
           - { target: search SEARCHTIME=1h, minutes: 90 }
-          - { target: soak/sim SOAKSEEDS=20000 SOAKFIRST=$(date +%s), minutes: 120 }
-          - { target: soak/fuzzy SOAKHOURS=20 SOAKFIRST=$(date +%s), minutes: 120 }
           - { target: test, go: stable, minutes: 45 }
           - { target: slow-race, minutes: 180 }
           - { target: steps, minutes: 30 }
@@ -23,6 +21,7 @@ jobs:
           - { target: interop, minutes: 45 }
           - { target: field, minutes: 180 }
           - { target: compare-safety, minutes: 90 }
+          - { target: newest, go: stable, minutes: 45 }
           - { target: cross, minutes: 45 }
           - { target: vulncheck, minutes: 20 }
     runs-on: ubuntu-24.04
@@ -39,3 +38,56 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
+
+  # Each part of testing/soak.mk has a job. Some are smaller here, to suit a runner's disk and its limit of six hours.
+  # Never set SOAKXFS, which can crash the runner's kernel.
+  soak:
+    name: soak/${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { part: sim, size: SOAKSEEDS=20000 }
+          - { part: fuzzy, size: SOAKHOURS=20 }
+          - { part: identity, size: SOAKHISTORIES=1000 }
+          - { part: restores, size: SOAKHISTORIES=1000 }
+          - { part: hosts, size: SOAKHISTORIES=1000 }
+          - { part: health }
+          - { part: sweep }
+          - { part: endure }
+          - { part: regions }
+          - { part: upgrades }
+          - { part: explore }
+          - { part: timing, size: SOAKHOURS=20 }
+          - { part: crashes }
+          - { part: snapshot, size: SOAKSNAPSHOT=5120 }
+          - { part: wordsize, require: wordsize }
+          - { part: load, require: load }
+          - { part: services }
+          - { part: disks, size: SOAKDISKS=20 SOAKDISKCLUSTERS=2, root: true, require: mount disks mkfs.ext4 }
+          - { part: fuzz, size: SOAKTIME=5m }
+          - { part: groups }
+          - { part: process, root: true }
+          - { part: interop }
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    env:
+      RAFT_TEST_REQUIRE: history lmdb ${{ matrix.require }}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # Earlier releases are built from their commits.
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - if: ${{ !matrix.root }}
+        run: .ci/run soak/${{ matrix.part }} ${{ matrix.size }} SOAKFIRST="$(date +%s)"
+      - if: ${{ matrix.root }}
+        run: sudo --preserve-env --set-home env "PATH=$PATH" .ci/run soak/${{ matrix.part }} ${{ matrix.size }}
+        env:
+          GOFLAGS: -buildvcs=false # Git may refuse another user's clone.
+      - name: Print the input that has failed
+        if: ${{ failure() && matrix.part == 'fuzz' }}
+        run: git ls-files --others '*testdata/fuzz/*' | xargs -r tail -v -n +1
