@@ -68,10 +68,6 @@ var (
 	// node leads no more.
 	StopAndAnswer func(ctx context.Context, node any)
 
-	// ShutDownNode is Shutdown for a *raftnode.Node. If the node leads, it calls afterTransfer once
-	// the leadership transfer has ended.
-	ShutDownNode func(ctx context.Context, node any, afterTransfer func()) error
-
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host
 )
@@ -81,6 +77,10 @@ type Gauges struct {
 	IsStalled  bool  // see [health.Stall]
 	LastBackup int64 // the Unix time at which the node last delivered a whole backup, or 0
 }
+
+// ShutDownNode is Shutdown for a *raftnode.Node. If the node leads, it calls afterTransfer once
+// the leadership transfer has ended. Package raftnode sets the hook.
+var ShutDownNode func(ctx context.Context, node any, afterTransfer func()) error
 
 // OpenLog opens a *raftwal.Store on the given file system, for the same callers as OpenSnapshots.
 // Package raftwal sets the hook.
