@@ -210,12 +210,13 @@ func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 	}
 	if !s.isLeaderGone && e.from == s.leader.id {
 		refused := dial.IsRefused(e.err)
+		hasSteppedDown := e.err == nil && e.resp.NotLeading
 		switch {
 		case refused && len(s.addresses) > 1:
 			s.addresses = s.addresses[1:]
 			s.poll = s.newCampaign(true) // ignore further results from the address just dropped
 			s.ask()
-		case granted || e.err == nil && e.resp.NotLeading || refused:
+		case granted || hasSteppedDown || refused:
 			s.env.logger.Info("the leader is gone", "leader", s.leader.id)
 			s.isLeaderGone, s.wait = true, firstQuestionWait
 			s.supportsOthersUntil = s.env.now

@@ -629,7 +629,8 @@ func askAnyVersion(ctx context.Context, trans Transport, self, id ServerID, targ
 			return nil, hangUp
 		}
 		// The server may have started only after the hang-up.
-		if resp, err = sendForwardRequest(limited, trans, self, id, target, &again); err != nil && limited.Err() != nil && ctx.Err() == nil {
+		resp, err = sendForwardRequest(limited, trans, self, id, target, &again)
+		if err != nil && limited.Err() != nil && ctx.Err() == nil {
 			err = hangUp
 		}
 	}

@@ -370,7 +370,13 @@ func (c *comparisons) conditions(e *environment, members Configuration) health.C
 // comparison has left the server out, or the state does not come from the log alone and its digest
 // has not been judged.
 func (c *comparisons) lacksVerdict(e *environment) bool {
-	return !c.isStateCompared && (c.leftOutErr != nil || !c.isFromLog && e.fsm.digests.IsUnjudged())
+	if c.isStateCompared {
+		return false
+	}
+	if c.leftOutErr != nil {
+		return true
+	}
+	return !c.isFromLog && e.fsm.digests.IsUnjudged()
 }
 
 // differ reports whether the comparison found different states among the given members, and no
@@ -440,7 +446,7 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 	last := c.last.Load()
 	isNewer := last == nil || e.Index > last.Index
 	keepsResults := env.fsm.digests != nil || last != nil || len(e.Equal) > 1
-	if isOwn || isNewer && keepsResults {
+	if isOwn || (isNewer && keepsResults) {
 		c.last.Store(&e.Comparison)
 	}
 	if len(e.Equal) > 1 {
@@ -470,7 +476,7 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 		return
 	case compare.IsAboutDigest(missing):
 		c.leftOutErr = errors.New(missing)
-	case !c.isStateCompared && !c.isFromLog || len(j.Equal) > 1:
+	case (!c.isStateCompared && !c.isFromLog) || len(j.Equal) > 1:
 		c.leftOutErr = nil
 		env.fsm.digests.AskAgain()
 	}
@@ -486,7 +492,8 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 	case old == nil && by == nil:
 		return
 	case old == nil:
-		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
+		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, "+
+			"then replace it like a server with a lost disk", "index", by.Index)
 	case by == nil:
 		logger.Info("this server's state no longer counts as diverged")
 	}
@@ -522,7 +529,9 @@ func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
 		askers = append(askers, l.node.localID)
 	}
 	for _, p := range l.members.peers {
-		if p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.members.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
+		asks := p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p)
+		hasEntryOfTerm := p.progress.Match >= l.firstIndexOfTerm
+		if asks && hasEntryOfTerm && !l.members.conditionsOf(p).Has(health.Down|health.Replaying) {
 			askers = append(askers, p.server.ID)
 		}
 	}

@@ -55,7 +55,8 @@ var ErrOldVersion = errors.New("a server is older than the required version")
 // silent member has one ElectionTimeout to answer, and at least a second. While the calls continue,
 // each further attempt waits only 100 ms and a few round trips.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
-	if version == 0 || r.shared != nil && version <= r.versions.highestSucceeded.Load() {
+	hasSucceeded := r.shared != nil && version <= r.versions.highestSucceeded.Load()
+	if version == 0 || hasSucceeded {
 		return nil
 	}
 	if r.shared == nil {
@@ -91,7 +92,8 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	// A single server skips the no-op, because an extra entry could keep that server from merging
 	// into another cluster (R24).
 	if err == nil && len(r.status().latest.config.Servers) > 1 {
-		if _, err = r.appendNoop(ctx, nil); err != nil {
+		_, err = r.appendNoop(ctx, nil)
+		if err != nil {
 			return fmt.Errorf("%w: %v", errNotCommitted, err)
 		}
 	}
@@ -136,8 +138,10 @@ func readVersions(s StableStore, conf *Config) (minimum, required uint64, err er
 	case len(value) != 16:
 		return 0, 0, fmt.Errorf("the required version in the StableStore is damaged: %x", value)
 	}
-	if minimum = binary.BigEndian.Uint64(value); conf.Version < minimum {
-		return 0, 0, fmt.Errorf("%w: the files of %s need version %d, and Config.Version is %d: start a newer binary", ErrOldVersion, conf.LocalID, minimum, conf.Version)
+	minimum = binary.BigEndian.Uint64(value)
+	if conf.Version < minimum {
+		return 0, 0, fmt.Errorf("%w: the files of %s need version %d, and Config.Version is %d: start a newer binary",
+			ErrOldVersion, conf.LocalID, minimum, conf.Version)
 	}
 	return minimum, binary.BigEndian.Uint64(value[8:]), nil
 }
@@ -551,7 +555,7 @@ func (c *versionCaller) mayAwait(req *versionRequest) bool {
 	mayBeOutdated := req.number <= c.lastRequestAtStart
 	mayBeInVain := mayBeOutdated || req.deadline.After(c.deadline)
 	// The call risks waiting in vain only in the first half of its time.
-	if req.version != c.version || c.isPastHalfTime && mayBeInVain {
+	if req.version != c.version || (c.isPastHalfTime && mayBeInVain) {
 		return false
 	}
 	// The leader refuses a request if some member has not told its version within the request's
@@ -590,7 +594,11 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
-	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: earlierDeadline(deadline, began.Add(maxLeaderCall))}
+	c := &versionCaller{
+		lastRequestAtStart: r.versions.requests.lastNumber.Load(),
+		version:            version,
+		deadline:           earlierDeadline(deadline, began.Add(maxLeaderCall)),
+	}
 	err := r.awaitVersionRequests(ctx, c)
 	if !c.mayHaveHadEffect || !errors.Is(err, ErrNoEffect) {
 		return err

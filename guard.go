@@ -116,13 +116,15 @@ func (n *node) guardAfterFollowing(req *AppendEntriesRequest) error {
 // snapshot that they contradict.
 func (n *node) guardPlan(plan appendPlan, req *AppendEntriesRequest) (_ appendPlan, err error) {
 	mayHaveLeftovers := n.mayHaveLeftovers(req)
-	if plan.consistency != fits || !n.historyGuard.isUnforked() || mayHaveLeftovers && lastTerm(req) != req.Term {
+	mayKeepLeftovers := mayHaveLeftovers && lastTerm(req) != req.Term
+	if plan.consistency != fits || !n.historyGuard.isUnforked() || mayKeepLeftovers {
 		plan, err = n.historyGuard.revise(plan, req, n.leader, mayHaveLeftovers) // R39
 	}
 	if err != nil || plan.consistency != fits || len(plan.entries) == 0 {
 		return plan, err
 	}
-	if err = n.checkWritable(); err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
+	err = n.checkWritable()
+	if err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
 		err = errUserRestoring
 	}
 	if n.storeOutage != nil && n.historyGuard.isUnforked() {
@@ -309,12 +311,15 @@ func (n *node) checkLeader(term uint64, from serverRef) error {
 	}
 	switch {
 	case term == n.hardState.term && n.mergeState().hasLed() && !n.soleVoterGuard.mustNotLeadAlone():
-		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
+		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; "+
+			"to merge them, keep a copy of the joining server's files, and then %s",
 			n.localID, term, from.id, n.conf().howToRenew())
 	case term != n.hardState.term || n.leader == (serverRef{}) || n.leader.is(from):
 		return nil
 	case n.leadership != nil:
-		return fmt.Errorf("%v and %v both lead a cluster in term %d: keep a copy of the files of the server that should join the other, and then %s", n.leader.id, from.id, term, n.conf().howToRenew())
+		return fmt.Errorf("%v and %v both lead a cluster in term %d: "+
+			"keep a copy of the files of the server that should join the other, and then %s",
+			n.leader.id, from.id, term, n.conf().howToRenew())
 	default:
 		return fmt.Errorf("%v and %v both claim to lead term %d", n.leader.id, from.id, term)
 	}

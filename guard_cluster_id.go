@@ -363,7 +363,10 @@ func (c *clusterIdentity) logRefusal(from serverRef, err error) {
 // advertises a listener on every interface says nothing about its address.
 func (c Configuration) listsSender(from serverRef) bool {
 	member, isListed := c.find(from.id)
-	return member.Address == from.addr || isListed && dial.IsOnlyBound(from.addr, member.Address)
+	if member.Address == from.addr {
+		return true
+	}
+	return isListed && dial.IsOnlyBound(from.addr, member.Address)
 }
 
 // screenUnknownSender decides on a sender that is not in this server's configuration (R38, rule 8),
@@ -380,7 +383,8 @@ func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.T
 		// cluster ID.
 		return raisesTerm && theirs == clusterid.None && s.leader != (serverRef{})
 	}
-	isUnsure := own == clusterid.None && s.lastIndex == 1 || own.ID().Differs(theirs.ID())
+	isOnlyBootstrapped := own == clusterid.None && s.lastIndex == 1
+	isUnsure := isOnlyBootstrapped || own.ID().Differs(theirs.ID())
 	if !isUnsure || theirs.Bound() == 0 || uint64(theirs) == c.env.answeredID.Load() || len(s.members.config.Servers) < 2 {
 		return false
 	}

@@ -79,7 +79,8 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 	if isOwn {
 		own.beginPersist()
 	}
-	if err = state.Persist(sink); err == nil && isOwn {
+	err = state.Persist(sink)
+	if err == nil && isOwn {
 		err = own.endPersist(true)
 	}
 	if err != nil {
@@ -308,7 +309,8 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	defer state.Close()
 	sum := crc32.NewIEEE()
 	for err == nil {
-		if _, err = io.CopyN(sum, state, 1<<20); err == nil {
+		_, err = io.CopyN(sum, state, 1<<20)
+		if err == nil {
 			err = sleepUnlessClosed(0, nil, stopping)
 		}
 	}
@@ -346,7 +348,8 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 	listed, err := listSnapshots(u.store)
 	if err != nil {
 		presumeKept()
-		if listed, err = listWithRetries(u.store, stopping); err != nil {
+		listed, err = listWithRetries(u.store, stopping)
+		if err != nil {
 			return true, true
 		}
 	}
@@ -403,7 +406,9 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 		// are made anew from goodBefore. If goodBefore is empty they stay, as the only trace of a
 		// good snapshot.
 		earlier = earlier.without(func(item recordItem) bool {
-			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || len(goodBefore) > 0 && item.isExemptionAt(a.lastEntry)
+			coversFailed := item == exemptBySizeItem(meta) || item == exemptByIDItem(meta)
+			isMadeAnew := len(goodBefore) > 0 && item.isExemptionAt(a.lastEntry)
+			return coversFailed || isMadeAnew
 		})
 	}
 	// Distrusting the whole entry requires that all its good snapshots are known, since an unknown

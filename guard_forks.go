@@ -220,7 +220,8 @@ func (f *historyGuard) hearCommit(index uint64) {
 func (f *historyGuard) rebase(id entryID) {
 	isKnown := f.log.contains(id)
 	// The old commit index belongs to the abandoned history.
-	if f.replaceStateInTerm != 0 || f.snapshotMayBeUncommitted && !isKnown {
+	dropsUncommittedSnapshot := f.snapshotMayBeUncommitted && !isKnown
+	if f.replaceStateInTerm != 0 || dropsUncommittedSnapshot {
 		f.commitment.abandonAfter(0)
 	}
 	if isKnown {
@@ -254,7 +255,11 @@ func (f *historyGuard) mayBeAbandoned() bool {
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
 // continued or replaced it yet (rule 7).
 func (f *historyGuard) hasMissedRecovery() bool {
-	return f.isRecoveredSince(f.log.last) || f.fsmWork.lostEntries != nil && f.isRecoveredSince(f.fsmWork.lostEntries.held)
+	if f.isRecoveredSince(f.log.last) {
+		return true
+	}
+	lost := f.fsmWork.lostEntries
+	return lost != nil && f.isRecoveredSince(lost.held)
 }
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
@@ -341,7 +346,8 @@ func (f *historyGuard) lastCommitted() entryID {
 // mayGiveUpState reports whether this server's state may be replaced by the current leader's state
 // (R39, rule 4).
 func (f *historyGuard) mayGiveUpState() bool {
-	return f.snapshotMayBeUncommitted || f.log.snapshotEnd.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
+	hasNoState := f.log.snapshotEnd.index == 0 && !f.log.hasCommands
+	return f.snapshotMayBeUncommitted || hasNoState || f.isRecoveredSince(f.lastCommitted())
 }
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended.
@@ -457,7 +463,11 @@ func (f *historyGuard) endDispute() {
 // counts as possibly uncommitted again.
 func (f *historyGuard) startOver() {
 	f.replaceStateInTerm, f.firstPossibleLeftover, f.dispute, f.snapshotMayBeUncommitted = 0, 0, nil, f.log.snapshotEnd.index > 0
-	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader, noDataSnapshot: f.persistent.noDataSnapshot})
+	f.setPersistent(historyRecord{
+		abandonedFrom:  f.persistent.abandonedFrom,
+		followedLeader: f.persistent.followedLeader,
+		noDataSnapshot: f.persistent.noDataSnapshot,
+	})
 }
 
 // settled returns the historyRecord to store after a recovery from the snapshot at index base. A
@@ -602,7 +612,15 @@ func (n *node) beginStateReplacement(id entryID, config configEntry, sink Snapsh
 	f.env.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
 		"snapshot", id.String(), "unconfirmed", f.log.snapshotEnd.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
-	f.stateReplacement = &stateReplacement{guard: f, node: n, writer: &n.writer, term: n.hardState.term, former: n.configs.at(f.log.snapshotEnd.index), config: config, sink: sink}
+	f.stateReplacement = &stateReplacement{
+		guard:  f,
+		node:   n,
+		writer: &n.writer,
+		term:   n.hardState.term,
+		former: n.configs.at(f.log.snapshotEnd.index),
+		config: config,
+		sink:   sink,
+	}
 	m := f.persistent
 	m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = f.log.snapshotEnd, id, n.hardState.term
 	f.setPersistent(m)
@@ -738,7 +756,11 @@ func (s *stateReplacement) isReturning() bool { return s != nil && s.stage >= re
 // holdsAcknowledgements reports whether the accepted entries would survive a restart only once the
 // FSM has restored the leader's snapshot.
 func (s *stateReplacement) holdsAcknowledgements() bool {
-	return s != nil && (s.stage == restoring || s.stage == copying && s.isComplete())
+	if s == nil {
+		return false
+	}
+	hasCopiedAll := s.stage == copying && s.isComplete()
+	return s.stage == restoring || hasCopiedAll
 }
 
 // atStart returns those of the listed snapshots that the server may use at startup. term is the

@@ -136,7 +136,10 @@ func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClos
 	}
 	listed, listErr := listWithRetries(s.snaps, s.stopping)
 	isListed := slices.ContainsFunc(snapshotsEndingAt(listed, e.id), func(meta *SnapshotMeta) bool {
-		return e.err == nil || meta.ID == sink.ID() || !isOwn && !known.has(unrestoredItem(meta.ID))
+		if e.err == nil || meta.ID == sink.ID() {
+			return true
+		}
+		return !isOwn && !known.has(unrestoredItem(meta.ID))
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it

@@ -97,7 +97,10 @@ type followedLeader struct {
 // come from RecoverCluster, from a run with a Raft library that does not keep this record, or from
 // a later leader, once the configuration has listed other voters.
 func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
-	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
+	if last.term == m.term {
+		return c.isFromBootstrapOrRecovery()
+	}
+	return last.term < m.term
 }
 
 // mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
@@ -516,7 +519,8 @@ func (n mergeState) givesWayTo(term uint64, from serverRef) bool {
 	if !n.shared.isAloneIn(configs) {
 		return false
 	}
-	if len(configs) == len(n.configs.list) || term > n.hardState.term || term == n.hardState.term && from.id < n.shared.localID {
+	losesTie := term == n.hardState.term && from.id < n.shared.localID
+	if len(configs) == len(n.configs.list) || term > n.hardState.term || losesTie {
 		return true
 	}
 	refusal := n.silentVoter.failureLogs.last.err
@@ -536,7 +540,8 @@ func (n mergeState) configsBefore(added serverRef) []configEntry {
 // asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the
 // entries right after the bootstrap, which it needs in order to compare the two logs.
 func (n mergeState) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
-	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
+	endsAtBootstrap := req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
+	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || endsAtBootstrap
 	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
 }
 
@@ -638,7 +643,10 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		return false
 	}
 	theirs, isLeaders := clusterIDIn(cmd)
-	if !isLeaders && !isInvitation(cmd) || n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
+	if !isLeaders && !isInvitation(cmd) {
+		return false
+	}
+	if n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
 		return false
 	}
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
@@ -649,7 +657,9 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	case n.log.snapshotEnd.index > 0:
 		return n.recoveryGuard.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
 	case isLeaders && lone.givesWayTo(term, from):
-		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
+		hasOtherID := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID()
+		isRival := n.leadership != nil && term >= n.hardState.term
+		isOther := hasOtherID || isRival
 		return isOther && own.Recovery.Index == 0
 	default:
 		// A provisional ID may come from a deposed leader of this cluster.

@@ -102,7 +102,8 @@ func (f *historyGuard) noteLeadersSnapshot(id entryID) {
 const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
 
 var (
-	errLeaderWithoutClusterID = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
+	errLeaderWithoutClusterID = errors.New("a recovery has run, so this server follows a leader that it has not voted for " +
+		"only once that leader names its cluster ID: retry later")
 
 	errSenderHasNoData = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
 		". To go on with that data, stop the clients, and start the servers without data on new directories")
@@ -134,7 +135,10 @@ func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 // A recovered server's own entries do not count until one is committed, which commits its snapshot
 // too.
 func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
-	return hasJumped(g.log.last, term) || g.historyGuard.snapshotMayBeUncommitted && hasJumped(g.log.snapshotEnd, term)
+	if hasJumped(g.log.last, term) {
+		return true
+	}
+	return g.historyGuard.snapshotMayBeUncommitted && hasJumped(g.log.snapshotEnd, term)
 }
 
 // refusesSenderWithoutData reports whether this server refuses a sender of the given term that has
@@ -246,7 +250,8 @@ func (n *node) acceptsAsRecoveredMember(cmd any) bool {
 func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serverRef) bool {
 	members := g.configs.latest().config
 	_, isListed := members.find(from.id)
-	return members.listsSender(from) || isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
+	mayHaveAnyAddress := isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
+	return members.listsSender(from) || mayHaveAnyAddress
 }
 
 // survivorsHeadStart returns by how much this server postpones its campaign for a recovered server
@@ -282,7 +287,8 @@ func storesHaveNoData(conf *Config, logs LogStore, stable StableStore, snaps Sna
 		}
 		return nil
 	})
-	mayHaveOwnState := last != end || end.index == 0 && conf.NoSnapshotRestoreOnStart
+	hasOnlyItsFSM := end.index == 0 && conf.NoSnapshotRestoreOnStart
+	mayHaveOwnState := last != end || hasOnlyItsFSM
 	return err == nil && !mayHaveOwnState
 }
 

@@ -344,7 +344,8 @@ func (m *members) mayRelyOnOtherAddresses(p *peer) bool {
 	mayBeRestarting := m.conditionsOf(p).Has(health.Down) && m.now.Sub(p.contact.at) < m.conf().peerFailureTimeout()
 	// A zero nextQueryAt means that the peer's answer is outstanding; a healthy peer will give it
 	// soon.
-	if !p.isRemoved() && (mayBeRestarting || p.reportedConfig.nextQueryAt.IsZero() && m.isPeerAbleTo(p, health.Acknowledge)) {
+	willAnswerSoon := p.reportedConfig.nextQueryAt.IsZero() && m.isPeerAbleTo(p, health.Acknowledge)
+	if !p.isRemoved() && (mayBeRestarting || willAnswerSoon) {
 		return true
 	}
 	return slices.ContainsFunc(p.reportedConfig.config.Servers, func(theirs Server) bool {

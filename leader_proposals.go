@@ -85,7 +85,8 @@ func (l *leadership) uncommittedExceeds(limit int) bool {
 // to admit.
 func (l *leadership) nextProposals() []*logFuture {
 	n := l.node
-	l.overload.Observe(n.now, overload.Log{Last: n.log.last.index, Durable: n.log.durable, Commit: n.commit, Applied: n.appliedIndex()}, n.conf().MaxAppendEntries)
+	indexes := overload.Log{Last: n.log.last.index, Durable: n.log.durable, Commit: n.commit, Applied: n.appliedIndex()}
+	l.overload.Observe(n.now, indexes, n.conf().MaxAppendEntries)
 	if l.lacksSpace() { // commands are refused at once
 		n.proposals.liftQuota()
 		return n.proposals.take(l.enoughProposals(), l.backlog.room())
@@ -481,7 +482,7 @@ func (q *proposalQueue) signal() {
 // has reports whether the given number of proposals is queued, or enough bytes to fill a batch. The
 // bytes do not count if enough is never.
 func (q *proposalQueue) has(enough int) bool {
-	return len(q.items) >= enough || enough != never && q.bytes >= maxBatchBytes
+	return len(q.items) >= enough || (enough != never && q.bytes >= maxBatchBytes)
 }
 
 // len returns the number of queued proposals.
@@ -639,7 +640,8 @@ func (q *proposalQueue) failMatching(refusal func(*logFuture) error) {
 	})
 	for place := q.waiting.Front(); place != nil; {
 		w := place.Value.(*waitingProposal)
-		if place = place.Next(); refusal(w.future) != nil {
+		place = place.Next()
+		if refusal(w.future) != nil {
 			refused = append(refused, w.future)
 			q.release(w)
 			close(w.over)

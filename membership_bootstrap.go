@@ -716,7 +716,8 @@ func (s *shared) admitForwarded(ctx context.Context, id ServerID, address Server
 	}
 	j := newJoinCall(id, address)
 	j.isAdmission = true
-	if err = s.join(ctx, j); err != nil {
+	err = s.join(ctx, j)
+	if err != nil {
 		return 0, err
 	}
 	led := new(verifyFuture) // confirm leadership: a newer leader may have made the server a voter

@@ -321,7 +321,8 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	var base configEntry
 	if meta != nil {
-		if base, err = snapshotConfiguration(meta, n.trans); err != nil {
+		base, err = snapshotConfiguration(meta, n.trans)
+		if err != nil {
 			return err
 		}
 		n.base.startFrom(meta)
@@ -435,7 +436,8 @@ func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker
 	n.commitment.raiseByItself(snap.index)
 	var stored uint64
 	if tracker != nil {
-		if stored, err = tracker.GetCommitIndex(); err != nil {
+		stored, err = tracker.GetCommitIndex()
+		if err != nil {
 			return fmt.Errorf("failed to get commit index: %w", err)
 		}
 	}
@@ -726,14 +728,17 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 			"of an earlier life; unless the store is in memory on purpose, "+p.adviceOnLoss(log), "last-index", log.last.index, "last-term", log.last.term,
 			"hint", "the StableStore is empty although the log or the snapshot store is not, so this server could vote twice in one term")
 	case p.newest == nil && p.base != "" && log.last.index == 0:
-		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+p.adviceOnLoss(log),
+		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; "+
+			"unless the store is in memory on purpose, "+p.adviceOnLoss(log),
 			"snapshot", p.base)
 	case p.newest == nil:
 	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
-			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+p.adviceOnLoss(log), "last-index", log.stored, "snapshot", p.newest.ID)
+			"or hashicorp/raft had just received that snapshot, "+
+			"or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+p.adviceOnLoss(log),
+			"last-index", log.stored, "snapshot", p.newest.ID)
 	}
 	return nil
 }

@@ -83,7 +83,9 @@ func checkVouched(had, last, start, end uint64) error {
 func contradicts(log *raftLog, commit uint64, id entryID) bool {
 	at := min(max(id.index, log.lastCompacted.index), commit, log.last.index)
 	term, _ := log.term(at)
-	return id.index <= at && id.term > term || id.index >= at && id.term < term
+	isTermTooHigh := id.index <= at && id.term > term
+	isTermTooLow := id.index >= at && id.term < term
+	return isTermTooHigh || isTermTooLow
 }
 
 // The limits below bound the terms and indexes that a node accepts from other servers (R28). Terms

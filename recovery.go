@@ -160,7 +160,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
 	unfinished := &unfinishedSnapshots{store: snaps}
-	last, err := replay(fsm, logs, usableSnapshotStore{watched, stable, logs, unfinished}, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
+	usable := usableSnapshotStore{watched, stable, logs, unfinished}
+	last, err := replay(fsm, logs, usable, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
 	if err != nil {
 		return watched.explain(err)
 	}
@@ -225,7 +226,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	if stable, _, err = keysOf(stable).Check(); err != nil {
+	stable, _, err = keysOf(stable).Check()
+	if err != nil {
 		return err
 	}
 	record, err := loadSnapshotRecord(stable)
@@ -233,8 +235,11 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 		return err
 	}
 	newest := &SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}
-	if !isCurrent && (record.has(newest) || newest.ID != record.base && len(record.items.renamableIDsAt(lastEntryOf(newest))) > 0) {
-		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
+	mayBeRenamed := newest.ID != record.base && len(record.items.renamableIDsAt(lastEntryOf(newest))) > 0
+	mayBeUnrestored := record.has(newest) || mayBeRenamed
+	if !isCurrent && mayBeUnrestored {
+		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: "+
+			"start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
 	if err != nil {

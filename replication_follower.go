@@ -245,7 +245,12 @@ func lastTerm(req *AppendEntriesRequest) uint64 {
 
 func (n *node) appendResponse(success bool) *AppendEntriesResponse {
 	return &AppendEntriesResponse{
-		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term, LastLog: n.log.last.index, Success: success, Version: n.versions.supported,
+		RPCHeader: n.header,
+		Cluster:   n.wireClusterID.Load(),
+		Term:      n.hardState.term,
+		LastLog:   n.log.last.index,
+		Success:   success,
+		Version:   n.versions.supported,
 	}
 }
 

@@ -322,7 +322,10 @@ func (w *writer) step(report func(any), stopping <-chan struct{}, running *calls
 		var e *compactedEvent
 		if len(w.work) > 0 {
 			w.wakeUp() // write the waiting batch first, and compact afterwards
-		} else if running.Do(calls.Write, func() { e = w.compactSome() }); e != nil {
+		} else {
+			running.Do(calls.Write, func() { e = w.compactSome() })
+		}
+		if e != nil {
 			report(*e)
 		}
 	case <-stopping:
@@ -593,7 +596,8 @@ func (d *deleter) deleteChunk(target uint64) (more bool, err *StoreError) {
 	d.isUnsure = false
 	first, isKnown := d.findFirst()
 	if !isKnown || d.isUnsure {
-		if first, err = d.askFirst(target); err != nil {
+		first, err = d.askFirst(target)
+		if err != nil {
 			return false, err
 		}
 		isKnown = first == d.next
@@ -686,7 +690,9 @@ func (d *deleter) has(index uint64) bool {
 		return false
 	}
 	err := d.logs.GetLog(index, new(Log))
-	d.isUnsure = d.isUnsure || err != nil && !isNotFound(err)
+	if err != nil && !isNotFound(err) {
+		d.isUnsure = true
+	}
 	return err == nil
 }
 

@@ -142,7 +142,7 @@ func writeResponse(w *bufio.Writer, resp RPCResponse) error {
 // none. A consumer of the transport that is not a Raft node may respond with its own types, which
 // are encoded by reflection.
 func appendBody(b []byte, resp any) ([]byte, error) {
-	if v := reflect.ValueOf(resp); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
+	if v := reflect.ValueOf(resp); !v.IsValid() || (v.Kind() == reflect.Pointer && v.IsNil()) {
 		return msgpack.AppendNil(b), nil
 	}
 	if m, ok := resp.(wireMessage); ok {
