@@ -148,50 +148,50 @@ func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerA
 
 // deadline returns when the next probe or pre-vote is due, or the zero time if no leader is
 // suspected.
-func (s *failureDetector) deadline() time.Time {
-	if s == nil {
+func (d *failureDetector) deadline() time.Time {
+	if d == nil {
 		return time.Time{}
 	}
-	return s.askAt
+	return d.askAt
 }
 
 // check sends the next probe to a suspected leader, or the next pre-vote requests, if they are due.
-func (s *failureDetector) check() {
-	if s != nil && !s.env.now.Before(s.askAt) {
-		s.ask()
+func (d *failureDetector) check() {
+	if d != nil && !d.env.now.Before(d.askAt) {
+		d.ask()
 	}
 }
 
 // ask probes whether the leader still leads or, once the leader is gone, requests pre-votes from
 // the other voters.
-func (s *failureDetector) ask() {
-	if s.env.now.Sub(s.since) > s.env.conf().HeartbeatTimeout {
-		s.endSuspicion(false)
+func (d *failureDetector) ask() {
+	if d.env.now.Sub(d.since) > d.env.conf().HeartbeatTimeout {
+		d.endSuspicion(false)
 		return
 	}
-	if s.env.now.Before(s.promisedUntil) {
-		s.askAt = s.promisedUntil
+	if d.env.now.Before(d.promisedUntil) {
+		d.askAt = d.promisedUntil
 		return
 	}
-	isFirst := s.wait == firstQuestionWait
-	s.askAt = s.env.now.Add(s.wait)
-	s.wait = min(2*s.wait, lastQuestionWait)
-	req := s.preVoteRequest(s.term + 1)
+	isFirst := d.wait == firstQuestionWait
+	d.askAt = d.env.now.Add(d.wait)
+	d.wait = min(2*d.wait, lastQuestionWait)
+	req := d.preVoteRequest(d.term + 1)
 	req.LeaderLost = true
-	if !s.isLeaderGone {
-		s.env.outbound.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
+	if !d.isLeaderGone {
+		d.env.outbound.preVote(Server{ID: d.leader.id, Address: d.addresses[0]}, req, d.poll)
 		return
 	}
 	// A node that may not campaign keeps its detector running, so that it can vote.
-	if !s.checkEligibility() || s.campaignIfBacked() {
+	if !d.checkEligibility() || d.campaignIfBacked() {
 		return
 	}
-	s.unanswered = 0
-	for _, o := range s.otherVoters() {
-		if !s.poll.granted[o.ID] && !s.loyal[o.ID] && o.ID != s.leader.id {
-			s.env.outbound.preVote(o, req, s.poll)
+	d.unanswered = 0
+	for _, o := range d.otherVoters() {
+		if !d.poll.granted[o.ID] && !d.loyal[o.ID] && o.ID != d.leader.id {
+			d.env.outbound.preVote(o, req, d.poll)
 			if isFirst {
-				s.unanswered++
+				d.unanswered++
 			}
 		}
 	}
@@ -200,67 +200,67 @@ func (s *failureDetector) ask() {
 // handleAnswer processes the result of a request by the failure detector: it decides whether the
 // leader is gone, or counts a voter's pre-vote. Only an explicit grant counts, since a closed
 // connection may come from a proxy in front of a dead server.
-func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
-	if s == nil || e.campaign != s.poll {
+func (d *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
+	if d == nil || e.campaign != d.poll {
 		return
 	}
 	granted := e.err == nil && e.resp.Granted
-	if granted && slices.ContainsFunc(s.otherVoters(), func(o Server) bool { return o.ID == e.from }) {
-		s.poll.granted[e.from] = true
+	if granted && slices.ContainsFunc(d.otherVoters(), func(o Server) bool { return o.ID == e.from }) {
+		d.poll.granted[e.from] = true
 	}
-	if !s.isLeaderGone && e.from == s.leader.id {
+	if !d.isLeaderGone && e.from == d.leader.id {
 		refused := dial.IsRefused(e.err)
 		hasSteppedDown := e.err == nil && e.resp.NotLeading
 		switch {
-		case refused && len(s.addresses) > 1:
-			s.addresses = s.addresses[1:]
-			s.poll = s.newCampaign(true) // ignore further results from the address just dropped
-			s.ask()
+		case refused && len(d.addresses) > 1:
+			d.addresses = d.addresses[1:]
+			d.poll = d.newCampaign(true) // ignore further results from the address just dropped
+			d.ask()
 		case granted || hasSteppedDown || refused:
-			s.env.logger.Info("the leader is gone", "leader", s.leader.id)
-			s.isLeaderGone, s.wait = true, firstQuestionWait
-			s.supportsOthersUntil = s.env.now
-			if s.hasDrawbacks {
-				s.supportsOthersUntil = s.env.now.Add(lastQuestionWait)
+			d.env.logger.Info("the leader is gone", "leader", d.leader.id)
+			d.isLeaderGone, d.wait = true, firstQuestionWait
+			d.supportsOthersUntil = d.env.now
+			if d.hasDrawbacks {
+				d.supportsOthersUntil = d.env.now.Add(lastQuestionWait)
 			}
-			s.askAt = s.supportsOthersUntil.Add(s.preVoteDelay())
-			s.check()
+			d.askAt = d.supportsOthersUntil.Add(d.preVoteDelay())
+			d.check()
 		case e.err == nil:
-			s.endSuspicion(true)
-		case s.wait == 2*firstQuestionWait:
+			d.endSuspicion(true)
+		case d.wait == 2*firstQuestionWait:
 			// Retry at once: the first probe may have used a pooled connection that was closed.
-			s.ask()
+			d.ask()
 		}
 		return
 	}
-	s.unanswered--
+	d.unanswered--
 	if e.err == nil && !granted && !e.resp.NotLeading {
-		s.loyal[e.from] = true
+		d.loyal[e.from] = true
 	}
-	if s.isLeaderGone && s.checkEligibility() {
-		s.campaignIfBacked()
+	if d.isLeaderGone && d.checkEligibility() {
+		d.campaignIfBacked()
 	}
 }
 
 // goesBefore reports whether this node should campaign itself, and not support a candidate whose
 // log equals its own. The order of the voters breaks the tie, unless this node has pre-vote
 // requests that are still unanswered.
-func (s *failureDetector) goesBefore(candidate ServerID) bool {
-	isFirst := s.precedes(s.env.localID, candidate) || s.unanswered > 0
-	return isFirst && !s.loyal[candidate] && !s.env.now.Before(s.supportsOthersUntil)
+func (d *failureDetector) goesBefore(candidate ServerID) bool {
+	isFirst := d.precedes(d.env.localID, candidate) || d.unanswered > 0
+	return isFirst && !d.loyal[candidate] && !d.env.now.Before(d.supportsOthersUntil)
 }
 
 // precedes reports whether the voter a campaigns before the voter b.
-func (s *failureDetector) precedes(a, b ServerID) bool {
-	return compareServers(s.env.conf().Group, a, b) < 0
+func (d *failureDetector) precedes(a, b ServerID) bool {
+	return compareServers(d.env.conf().Group, a, b) < 0
 }
 
 // preVoteDelay returns how long this node waits, after its leader has died, before it requests
 // pre-votes. Voters go in a fixed order to avoid a split vote.
-func (s *failureDetector) preVoteDelay() time.Duration {
+func (d *failureDetector) preVoteDelay() time.Duration {
 	var wait time.Duration
-	for _, o := range s.otherVoters() {
-		if s.precedes(o.ID, s.env.localID) && o.ID != s.leader.id {
+	for _, o := range d.otherVoters() {
+		if d.precedes(o.ID, d.env.localID) && o.ID != d.leader.id {
 			wait += firstQuestionWait
 		}
 	}
@@ -269,32 +269,32 @@ func (s *failureDetector) preVoteDelay() time.Duration {
 
 // campaignIfBacked starts an election if a quorum, including this node, has granted the pre-vote.
 // It reports whether it did.
-func (s *failureDetector) campaignIfBacked() bool {
-	if s.env.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
+func (d *failureDetector) campaignIfBacked() bool {
+	if d.env.now.Before(d.backedUntil) || len(d.poll.granted)+1 < d.poll.needed {
 		return false
 	}
-	s.poll.tallyPreVote(s.env.localID) // completes the quorum
+	d.poll.tallyPreVote(d.env.localID) // completes the quorum
 	return true
 }
 
 // supportOrRefuse decides on an otherwise acceptable pre-vote. It returns the reason to reject it
 // if this node supports another candidate, or is about to campaign itself. Otherwise it records its
 // support for the candidate and returns "". last is this node's last log entry.
-func (s *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
+func (d *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
 	switch {
-	case s == nil || !s.isLeaderGone:
+	case d == nil || !d.isLeaderGone:
 		return ""
-	case s.env.now.Before(s.backedUntil):
-		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
+	case d.env.now.Before(d.backedUntil):
+		if !d.backed.from.is(q.from) && d.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && s.goesBefore(q.from.id) && s.checkEligibility():
+	case q.last == last && d.goesBefore(q.from.id) && d.checkEligibility():
 		return "we stand ourselves"
 	}
-	s.backed, s.backedUntil = q, s.env.now.Add(backedFor)
-	s.askAt, s.wait = s.backedUntil, firstQuestionWait
-	clear(s.poll.granted)
-	s.unanswered = 0
+	d.backed, d.backedUntil = q, d.env.now.Add(backedFor)
+	d.askAt, d.wait = d.backedUntil, firstQuestionWait
+	clear(d.poll.granted)
+	d.unanswered = 0
 	return ""
 }
 

@@ -130,111 +130,111 @@ type historyRecord struct {
 	noDataSnapshot entryID
 }
 
-func (f *historyGuard) setPersistent(m historyRecord) {
-	if m != f.persistent {
-		f.persistent = m
-		f.base.save()
+func (g *historyGuard) setPersistent(m historyRecord) {
+	if m != g.persistent {
+		g.persistent = m
+		g.base.save()
 	}
 }
 
 // load determines at startup whether this server's snapshot may be uncommitted, and whether a
 // dispute goes on. isJoined is true if the LogStore has the snapshot's last entry. stored is the
 // LogStore's commit index.
-func (f *historyGuard) load(isJoined bool, stored uint64) {
-	base := f.log.snapshotEnd
-	f.lastIndexAtStart = f.log.last.index
-	if f.log.contains(f.persistent.confirmed) {
-		stored = max(stored, f.persistent.confirmed.index)
+func (g *historyGuard) load(isJoined bool, stored uint64) {
+	base := g.log.snapshotEnd
+	g.lastIndexAtStart = g.log.last.index
+	if g.log.contains(g.persistent.confirmed) {
+		stored = max(stored, g.persistent.confirmed.index)
 	}
-	f.commitment.protectStoredCommit(min(stored, f.log.last.index))
-	f.snapshotMayBeUncommitted = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.env.fsm.last.index) <= base.index
-	if d := f.persistent.disputed; d.index > 0 && f.log.contains(d) {
-		f.commitment.raiseByItself(d.index)
-		f.snapshotMayBeUncommitted, f.dispute = false, &disputeError{d}
+	g.commitment.protectStoredCommit(min(stored, g.log.last.index))
+	g.snapshotMayBeUncommitted = !isJoined && g.persistent.confirmed != base && max(g.commitment.storedAtStart, g.env.fsm.last.index) <= base.index
+	if d := g.persistent.disputed; d.index > 0 && g.log.contains(d) {
+		g.commitment.raiseByItself(d.index)
+		g.snapshotMayBeUncommitted, g.dispute = false, &disputeError{d}
 	}
-	if !f.keepsUnknownState() {
-		f.recordAbandoned(0)
+	if !g.keepsUnknownState() {
+		g.recordAbandoned(0)
 	}
-	f.abandonStateIfDue()
+	g.abandonStateIfDue()
 }
 
 // storedCommit returns the commit index to tell the LogStore.
-func (f *historyGuard) storedCommit() uint64 { return f.proven(f.confirmedCommit()) }
+func (g *historyGuard) storedCommit() uint64 { return g.proven(g.confirmedCommit()) }
 
 // confirmedCommit returns the commit index, or 0 while it is that of a snapshot that may be
 // uncommitted.
-func (f *historyGuard) confirmedCommit() uint64 {
-	if f.snapshotMayBeUncommitted {
+func (g *historyGuard) confirmedCommit() uint64 {
+	if g.snapshotMayBeUncommitted {
 		return 0
 	}
-	return f.commitment.commit
+	return g.commitment.commit
 }
 
 // confirm records that this server's snapshot is committed.
-func (f *historyGuard) confirm() {
-	f.snapshotMayBeUncommitted = false
-	f.recordSnapshotCommitted()
+func (g *historyGuard) confirm() {
+	g.snapshotMayBeUncommitted = false
+	g.recordSnapshotCommitted()
 }
 
 // recordSnapshotCommitted stores the fact that this server's snapshot is committed, for the next
 // start. It does nothing while the snapshot may be uncommitted.
-func (f *historyGuard) recordSnapshotCommitted() {
-	if m := f.persistent; !f.snapshotMayBeUncommitted {
-		m.confirmed = f.log.snapshotEnd
-		f.setPersistent(m)
+func (g *historyGuard) recordSnapshotCommitted() {
+	if m := g.persistent; !g.snapshotMayBeUncommitted {
+		m.confirmed = g.log.snapshotEnd
+		g.setPersistent(m)
 	}
 }
 
 // confirmSnapshotOnCommit is called when the commit index rises. A committed entry after the
 // snapshot commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
-func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
-	if f.snapshotMayBeUncommitted {
-		f.confirm()
+func (g *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
+	if g.snapshotMayBeUncommitted {
+		g.confirm()
 	}
-	f.abandonStateIfDue()
+	g.abandonStateIfDue()
 	if isLeader {
-		f.firstPossibleLeftover = 0
-		f.endDispute()
+		g.firstPossibleLeftover = 0
+		g.endDispute()
 	}
 }
 
 // isUnforked reports whether nothing casts doubt on this server's history, and nothing is replacing
 // it.
-func (f *historyGuard) isUnforked() bool {
-	isInDoubt := f.snapshotMayBeUncommitted || f.firstPossibleLeftover != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
-	isBeingReplaced := f.replaceStateInTerm != 0 || f.stateReplacement != nil
+func (g *historyGuard) isUnforked() bool {
+	isInDoubt := g.snapshotMayBeUncommitted || g.firstPossibleLeftover != 0 || g.dispute != nil || g.fsmWork.lostEntries != nil
+	isBeingReplaced := g.replaceStateInTerm != 0 || g.stateReplacement != nil
 	return !isInDoubt && !isBeingReplaced
 }
 
 // hearCommit records that this server's snapshot is committed if the leader's commit index is the
 // snapshot's index (rule 2). No entry may follow the snapshot, because older releases report a
 // Restore as committed too early, but add an entry.
-func (f *historyGuard) hearCommit(index uint64) {
-	if index == f.commitment.commit && f.log.last == f.log.snapshotEnd {
-		f.confirm()
+func (g *historyGuard) hearCommit(index uint64) {
+	if index == g.commitment.commit && g.log.last == g.log.snapshotEnd {
+		g.confirm()
 	}
 }
 
 // rebase sets the commit index for a snapshot that the FSM has restored, before the log continues
 // from that snapshot.
-func (f *historyGuard) rebase(id entryID) {
-	isKnown := f.log.contains(id)
+func (g *historyGuard) rebase(id entryID) {
+	isKnown := g.log.contains(id)
 	// The old commit index belongs to the abandoned history.
-	dropsUncommittedSnapshot := f.snapshotMayBeUncommitted && !isKnown
-	if f.replaceStateInTerm != 0 || dropsUncommittedSnapshot {
-		f.commitment.abandonAfter(0)
+	dropsUncommittedSnapshot := g.snapshotMayBeUncommitted && !isKnown
+	if g.replaceStateInTerm != 0 || dropsUncommittedSnapshot {
+		g.commitment.abandonAfter(0)
 	}
 	if isKnown {
-		f.snapshotMayBeUncommitted = f.snapshotMayBeUncommitted && id == f.log.snapshotEnd
+		g.snapshotMayBeUncommitted = g.snapshotMayBeUncommitted && id == g.log.snapshotEnd
 	} else {
-		f.snapshotMayBeUncommitted = id.index > f.commitment.commit
-		f.firstPossibleLeftover = 0
+		g.snapshotMayBeUncommitted = id.index > g.commitment.commit
+		g.firstPossibleLeftover = 0
 	}
-	f.commitment.raiseByItself(id.index)
-	f.hasRestored = true
-	f.noteLeadersSnapshot(id)
-	f.recordAbandoned(0)
-	f.endDispute()
+	g.commitment.raiseByItself(id.index)
+	g.hasRestored = true
+	g.noteLeadersSnapshot(id)
+	g.recordAbandoned(0)
+	g.endDispute()
 }
 
 // --- Keeping doubtful state from readers and snapshots
@@ -245,21 +245,21 @@ func (n *node) hidesState() bool {
 }
 
 // mayBeAbandoned reports whether the FSM's state may belong to a history that the cluster gives up.
-func (f *historyGuard) mayBeAbandoned() bool {
-	if f.hasMissedRecovery() {
+func (g *historyGuard) mayBeAbandoned() bool {
+	if g.hasMissedRecovery() {
 		return true
 	}
-	return f.snapshotMayBeUncommitted || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
+	return g.snapshotMayBeUncommitted || g.replaceStateInTerm != 0 || g.dispute != nil || g.persistent.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
 // continued or replaced it yet (rule 7).
-func (f *historyGuard) hasMissedRecovery() bool {
-	if f.isRecoveredSince(f.log.last) {
+func (g *historyGuard) hasMissedRecovery() bool {
+	if g.isRecoveredSince(g.log.last) {
 		return true
 	}
-	lost := f.fsmWork.lostEntries
-	return lost != nil && f.isRecoveredSince(lost.held)
+	lost := g.fsmWork.lostEntries
+	return lost != nil && g.isRecoveredSince(lost.held)
 }
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
@@ -267,12 +267,12 @@ var errUnmatched = errors.New("this server's log has not matched the leader's ye
 // checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
 // the read index would be met by entries of another history (rule 7). In the leader's history the
 // entry at a read index is of the leader's term. During a dispute the read just waits.
-func (f *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
+func (g *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 	index, isRead := e.readIndex()
-	if !isRead || f.dispute != nil {
+	if !isRead || g.dispute != nil {
 		return e
 	}
-	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.lastProtectedIndex(), f.env.appliedIndex()) {
+	if g.log.last.term < e.call.req.Term && index <= max(g.commitment.lastProtectedIndex(), g.env.appliedIndex()) {
 		e.err = errUnmatched
 	}
 	return e
@@ -282,17 +282,17 @@ var errStateMayBeUncommitted = errors.New("this server's state comes from a snap
 
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
 // snapshot will soon be possible, because a leader is about to confirm that the state is committed.
-func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error) {
-	applied, _ := f.log.term(f.env.appliedIndex())
+func (g *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error) {
+	applied, _ := g.log.term(g.env.appliedIndex())
 	switch {
-	case f.snapshotMayBeUncommitted && !f.hasRestored:
+	case g.snapshotMayBeUncommitted && !g.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.snapshotMayBeUncommitted, applied <= f.persistent.replacedSnapshot.term && f.persistent.replacedSnapshot.index > 0:
+	case g.snapshotMayBeUncommitted, applied <= g.persistent.replacedSnapshot.term && g.persistent.replacedSnapshot.index > 0:
 		// A store would rank the new snapshot as older than the one that was replaced.
-		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errStateMayBeUncommitted
-	case f.persistent.abandonedFrom > 0:
+		return leader != (serverRef{}) && g.replaceStateInTerm == 0, errStateMayBeUncommitted
+	case g.persistent.abandonedFrom > 0:
 		return false, errAbandonedState
-	case f.persistent.followedLeader.term > 0 && f.log.last == f.persistent.followedLeader.knownSnapshot:
+	case g.persistent.followedLeader.term > 0 && g.log.last == g.persistent.followedLeader.knownSnapshot:
 		return false, ErrNothingNewToSnapshot // a second such snapshot would be mistaken for a recovery (R43)
 	default:
 		return false, nil
@@ -303,33 +303,33 @@ func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error)
 
 // revise decides how a follower handles an AppendEntries request that may concern a forked history.
 // plan is the paper's decision. If revise returns an error, that error is sent to the leader.
-func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
-	commit := f.commitment.lastProtectedIndex()
-	if lost := f.fsmWork.lostEntries; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
-		return plan, f.beginDispute(lost.held, leader)
+func (g *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
+	commit := g.commitment.lastProtectedIndex()
+	if lost := g.fsmWork.lostEntries; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !g.isRecoveredSince(lost.held) {
+		return plan, g.beginDispute(lost.held, leader)
 	}
 	if plan.consistency == fits {
-		f.notePossibleLeftovers(req, plan, mayHaveLeftovers)
-	} else if revised, isFinal := f.allowForLeftovers(req, plan, mayHaveLeftovers); isFinal {
+		g.notePossibleLeftovers(req, plan, mayHaveLeftovers)
+	} else if revised, isFinal := g.allowForLeftovers(req, plan, mayHaveLeftovers); isFinal {
 		return revised, nil
 	} else {
 		plan = revised
 	}
 	switch {
 	case plan.consistency == contradiction:
-		if !f.awaitsReplacement() && f.dispute == nil {
-			f.telemetry.contradicted(leader, req, f.log.snapshotEnd, commit)
+		if !g.awaitsReplacement() && g.dispute == nil {
+			g.telemetry.contradicted(leader, req, g.log.snapshotEnd, commit)
 		}
-		if last := f.lastCommitted(); !f.mayGiveUpState() {
-			f.commitment.raiseByItself(last.index)
-			return plan, f.beginDispute(last, leader)
+		if last := g.lastCommitted(); !g.mayGiveUpState() {
+			g.commitment.raiseByItself(last.index)
+			return plan, g.beginDispute(last, leader)
 		}
-		f.giveUpState()
-	case plan.consistency == fits && f.snapshotMayBeUncommitted && f.stateReplacement == nil && f.fsmWork.pendingSnapshotEnd() != (entryID{}):
+		g.giveUpState()
+	case plan.consistency == fits && g.snapshotMayBeUncommitted && g.stateReplacement == nil && g.fsmWork.pendingSnapshotEnd() != (entryID{}):
 		return plan, errStateMayBeUncommitted // a snapshot that is being installed may discard these entries
-	case plan.consistency == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
-		f.endDispute()
-	case f.awaitsReplacement():
+	case plan.consistency == fits && plan.match >= min(commit, g.log.last.index) && (g.dispute == nil || plan.match >= g.dispute.entry.index):
+		g.endDispute()
+	case g.awaitsReplacement():
 		// The leader then runs out of entries to try, and sends its snapshot.
 		plan.consistency = mismatch
 	}
@@ -337,43 +337,43 @@ func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader
 }
 
 // lastCommitted returns the last durable entry that this server knows to be committed.
-func (f *historyGuard) lastCommitted() entryID {
-	index := max(min(f.commitment.lastProtectedIndex(), f.log.durable), f.log.snapshotEnd.index)
-	term, _ := f.log.term(index)
+func (g *historyGuard) lastCommitted() entryID {
+	index := max(min(g.commitment.lastProtectedIndex(), g.log.durable), g.log.snapshotEnd.index)
+	term, _ := g.log.term(index)
 	return entryID{index, term}
 }
 
 // mayGiveUpState reports whether this server's state may be replaced by the current leader's state
 // (R39, rule 4).
-func (f *historyGuard) mayGiveUpState() bool {
-	hasNoState := f.log.snapshotEnd.index == 0 && !f.log.hasCommands
-	return f.snapshotMayBeUncommitted || hasNoState || f.isRecoveredSince(f.lastCommitted())
+func (g *historyGuard) mayGiveUpState() bool {
+	hasNoState := g.log.snapshotEnd.index == 0 && !g.log.hasCommands
+	return g.snapshotMayBeUncommitted || hasNoState || g.isRecoveredSince(g.lastCommitted())
 }
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended.
-func (f *historyGuard) isRecoveredSince(id entryID) bool { return hasJumped(id, f.hardState.term) }
+func (g *historyGuard) isRecoveredSince(id entryID) bool { return hasJumped(id, g.hardState.term) }
 
-func (f *historyGuard) giveUpState() {
-	f.endDispute() // giving up this server's state also ends any dispute
-	f.replaceStateInTerm = f.hardState.term
+func (g *historyGuard) giveUpState() {
+	g.endDispute() // giving up this server's state also ends any dispute
+	g.replaceStateInTerm = g.hardState.term
 }
 
 // judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has
 // forked (rules 4 to 6). If isDecided is false, the ordinary rule for snapshots applies (R11).
-func (f *historyGuard) judgeSnapshot(id entryID) (wanted, isDecided bool) {
-	base := f.log.snapshotEnd
+func (g *historyGuard) judgeSnapshot(id entryID) (wanted, isDecided bool) {
+	base := g.log.snapshotEnd
 	switch {
-	case f.stateReplacement != nil:
+	case g.stateReplacement != nil:
 		return false, id != base
 	case id == base:
 		return false, false
-	case f.persistent.replacedSnapshot.index > 0 && !id.atLeast(f.persistent.replacedSnapshot):
+	case g.persistent.replacedSnapshot.index > 0 && !id.atLeast(g.persistent.replacedSnapshot):
 		// A store would rank this snapshot as older than the one that was replaced.
 		return false, true
-	case f.awaitsReplacement():
-		return id.atLeast(base) || f.maySwitch(), true
+	case g.awaitsReplacement():
+		return id.atLeast(base) || g.maySwitch(), true
 	default:
-		return false, f.dispute != nil || contradicts(f.log, f.commitment.lastProtectedIndex(), id)
+		return false, g.dispute != nil || contradicts(g.log, g.commitment.lastProtectedIndex(), id)
 	}
 }
 
@@ -382,20 +382,20 @@ func (f *historyGuard) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 //
 // A snapshot alone never starts a dispute, because a hashicorp/raft leader may send a snapshot from
 // a history that it has abandoned.
-func (f *historyGuard) hearSnapshot(id entryID) error {
-	switch d := f.dispute; {
-	case f.stateReplacement != nil:
-		if id != f.log.snapshotEnd {
-			f.stateReplacement.giveUp()
+func (g *historyGuard) hearSnapshot(id entryID) error {
+	switch d := g.dispute; {
+	case g.stateReplacement != nil:
+		if id != g.log.snapshotEnd {
+			g.stateReplacement.giveUp()
 		}
-	case (d != nil || contradicts(f.log, f.commitment.lastProtectedIndex(), id)) && f.mayGiveUpState():
-		f.giveUpState()
-	case d == nil && contradicts(f.log, f.commitment.lastProtectedIndex(), id) && !contradicts(f.log, f.proven(f.commitment.lastProtectedIndex()), id):
-		f.giveUpState()
+	case (d != nil || contradicts(g.log, g.commitment.lastProtectedIndex(), id)) && g.mayGiveUpState():
+		g.giveUpState()
+	case d == nil && contradicts(g.log, g.commitment.lastProtectedIndex(), id) && !contradicts(g.log, g.proven(g.commitment.lastProtectedIndex()), id):
+		g.giveUpState()
 	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
 		return d
-	case d != nil, id == f.log.snapshotEnd:
-		f.endDispute()
+	case d != nil, id == g.log.snapshotEnd:
+		g.endDispute()
 	}
 	return nil
 }
@@ -418,14 +418,14 @@ func (n *node) discardLog() {
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
 // from the current leader.
-func (f *historyGuard) awaitsReplacement() bool {
-	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.hardState.term
+func (g *historyGuard) awaitsReplacement() bool {
+	return g.replaceStateInTerm != 0 && g.replaceStateInTerm == g.hardState.term
 }
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
 // state.
-func (f *historyGuard) needsSnapshot() bool {
-	return f.awaitsReplacement() || f.fsmWork.isStateUnknown()
+func (g *historyGuard) needsSnapshot() bool {
+	return g.awaitsReplacement() || g.fsmWork.isStateUnknown()
 }
 
 // disputeError says that a leader lacks an entry that this server knows to be committed.
@@ -439,34 +439,34 @@ func (d *disputeError) Error() string {
 
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error
 // with which to refuse the leader.
-func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
-	if m := f.persistent; f.dispute == nil {
-		f.dispute, m.disputed = &disputeError{entry}, entry
-		f.setPersistent(m)
-		f.env.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
+func (g *historyGuard) beginDispute(entry entryID, leader serverRef) error {
+	if m := g.persistent; g.dispute == nil {
+		g.dispute, m.disputed = &disputeError{entry}, entry
+		g.setPersistent(m)
+		g.env.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", g.dispute)
 	}
-	return f.dispute
+	return g.dispute
 }
 
 // endDispute records that the leader, which may be this server, has every entry that is committed
 // here. That ends a dispute.
-func (f *historyGuard) endDispute() {
-	f.replaceStateInTerm = 0
-	if m := f.persistent; f.dispute != nil {
-		f.env.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
-		f.dispute, m.disputed = nil, entryID{}
-		f.setPersistent(m)
+func (g *historyGuard) endDispute() {
+	g.replaceStateInTerm = 0
+	if m := g.persistent; g.dispute != nil {
+		g.env.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", g.dispute.entry.String())
+		g.dispute, m.disputed = nil, entryID{}
+		g.setPersistent(m)
 	}
 }
 
 // startOver forgets what was committed after this server's snapshot. The snapshot, if there is one,
 // counts as possibly uncommitted again.
-func (f *historyGuard) startOver() {
-	f.replaceStateInTerm, f.firstPossibleLeftover, f.dispute, f.snapshotMayBeUncommitted = 0, 0, nil, f.log.snapshotEnd.index > 0
-	f.setPersistent(historyRecord{
-		abandonedFrom:  f.persistent.abandonedFrom,
-		followedLeader: f.persistent.followedLeader,
-		noDataSnapshot: f.persistent.noDataSnapshot,
+func (g *historyGuard) startOver() {
+	g.replaceStateInTerm, g.firstPossibleLeftover, g.dispute, g.snapshotMayBeUncommitted = 0, 0, nil, g.log.snapshotEnd.index > 0
+	g.setPersistent(historyRecord{
+		abandonedFrom:  g.persistent.abandonedFrom,
+		followedLeader: g.persistent.followedLeader,
+		noDataSnapshot: g.persistent.noDataSnapshot,
 	})
 }
 
@@ -486,34 +486,34 @@ var errAbandonedState = errors.New("this server's FSM may have applied entries t
 	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
 
 // noteTruncation must be called before the given entry replaces the end of the log (rule 8).
-func (f *historyGuard) noteTruncation(by entryID) {
-	last := f.log.last
-	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastIndexAtStart
+func (g *historyGuard) noteTruncation(by entryID) {
+	last := g.log.last
+	mayHaveApplied := g.keepsUnknownState() && !g.hasRestored && g.log.hasCommands && by.index <= g.lastIndexAtStart
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.term && by.term < last.term+recoveryTermJump
-	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
-		f.recordAbandoned(by.index)
+	if mayHaveApplied && !wasUncommitted && g.isRecoveredSince(last) {
+		g.recordAbandoned(by.index)
 	}
 }
 
 // keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
 // entries that state has.
-func (f *historyGuard) keepsUnknownState() bool {
-	return f.env.conf().NoSnapshotRestoreOnStart && f.env.fsm.durable == nil
+func (g *historyGuard) keepsUnknownState() bool {
+	return g.env.conf().NoSnapshotRestoreOnStart && g.env.fsm.durable == nil
 }
 
-func (f *historyGuard) recordAbandoned(from uint64) {
-	m := f.persistent
+func (g *historyGuard) recordAbandoned(from uint64) {
+	m := g.persistent
 	m.abandonedFrom = from
-	f.setPersistent(m)
+	g.setPersistent(m)
 }
 
 // abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
 // an entry in place of the abandoned ones is committed.
-func (f *historyGuard) abandonStateIfDue() {
-	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.fsmWork.isStateUnknown() {
-		f.fsmWork.distrustState(errAbandonedState)
-		f.env.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
+func (g *historyGuard) abandonStateIfDue() {
+	if from := g.persistent.abandonedFrom; from > 0 && g.commitment.commit >= from && !g.fsmWork.isStateUnknown() {
+		g.fsmWork.distrustState(errAbandonedState)
+		g.env.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
 }
 
@@ -582,14 +582,14 @@ var errReplacementFailed = errors.New("this server is returning to its own snaps
 
 // maySwitch reports whether this server can install a snapshot from the current leader even though
 // that snapshot is older than its own.
-func (f *historyGuard) maySwitch() bool {
+func (g *historyGuard) maySwitch() bool {
 	// A state replacement survives a crash only through the historyRecord, so the store must keep
 	// that.
-	if !f.snapshotMayBeUncommitted || stablekeys.DiscardsAdded(f.env.stable) {
+	if !g.snapshotMayBeUncommitted || stablekeys.DiscardsAdded(g.env.stable) {
 		return false
 	}
-	isLaterLeader := f.hardState.term > f.log.snapshotEnd.term
-	isChangingBase := f.persistent.replacedSnapshot.index != 0 || f.fsmWork.willRestore()
+	isLaterLeader := g.hardState.term > g.log.snapshotEnd.term
+	isChangingBase := g.persistent.replacedSnapshot.index != 0 || g.fsmWork.willRestore()
 	return isLaterLeader && !isChangingBase
 }
 
@@ -597,11 +597,11 @@ func (f *historyGuard) maySwitch() bool {
 // returns true if the caller must refuse it. The refusal makes the leader take a new snapshot,
 // which needs no state replacement. askForNewer notes the term, so that a server refuses only once
 // in each.
-func (f *historyGuard) askForNewer(id entryID) bool {
-	if !f.awaitsReplacement() || id.atLeast(f.log.snapshotEnd) || f.askedNewerInTerm == f.hardState.term {
+func (g *historyGuard) askForNewer(id entryID) bool {
+	if !g.awaitsReplacement() || id.atLeast(g.log.snapshotEnd) || g.askedNewerInTerm == g.hardState.term {
 		return false
 	}
-	f.askedNewerInTerm = f.hardState.term
+	g.askedNewerInTerm = g.hardState.term
 	return true
 }
 
@@ -648,14 +648,14 @@ func (s *stateReplacement) isComplete() bool {
 
 // flush advances a running stateReplacement. Afterwards it clears the stored record of the
 // replacement, once a restart can no longer choose the replaced snapshot by mistake.
-func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
-	switch m := f.persistent; {
-	case f.stateReplacement != nil:
-		f.stateReplacement.advance(leader, isStoreFailing)
+func (g *historyGuard) flush(leader serverRef, isStoreFailing bool) {
+	switch m := g.persistent; {
+	case g.stateReplacement != nil:
+		g.stateReplacement.advance(leader, isStoreFailing)
 	case m.replacedSnapshot.index == 0:
-	case f.log.snapshotEnd.atLeast(m.replacedSnapshot):
+	case g.log.snapshotEnd.atLeast(m.replacedSnapshot):
 		m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
-		f.setPersistent(m)
+		g.setPersistent(m)
 	}
 }
 
@@ -808,48 +808,48 @@ func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
 }
 
 // proven limits a commit index to the entries that cannot be leftovers.
-func (f *historyGuard) proven(commit uint64) uint64 {
-	if f.firstPossibleLeftover > 0 {
-		return min(commit, f.firstPossibleLeftover-1)
+func (g *historyGuard) proven(commit uint64) uint64 {
+	if g.firstPossibleLeftover > 0 {
+		return min(commit, g.firstPossibleLeftover-1)
 	}
 	return commit
 }
 
 // notePossibleLeftovers records which entries may be leftovers after a request that fits this
 // server's log.
-func (f *historyGuard) notePossibleLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
+func (g *historyGuard) notePossibleLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
 	switch {
 	case !mayHaveLeftovers || lastTerm(req) == req.Term:
-		if len(plan.entries) > 0 || plan.match >= f.log.last.index {
-			f.firstPossibleLeftover = 0
+		if len(plan.entries) > 0 || plan.match >= g.log.last.index {
+			g.firstPossibleLeftover = 0
 		}
 	case len(plan.entries) > 0:
-		f.firstPossibleLeftover = f.proven(plan.entries[0].Index-1) + 1
+		g.firstPossibleLeftover = g.proven(plan.entries[0].Index-1) + 1
 	}
 }
 
 // allowForLeftovers revises the plan for a request that does not fit this server's log, in case
 // the request or the log has leftovers. It returns false if the plan stands.
-func (f *historyGuard) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
-	if f.dispute != nil || f.mayGiveUpState() {
+func (g *historyGuard) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
+	if g.dispute != nil || g.mayGiveUpState() {
 		return plan, false
 	}
-	commit := f.commitment.lastProtectedIndex()
-	proven := f.proven(commit)
+	commit := g.commitment.lastProtectedIndex()
+	proven := g.proven(commit)
 	if plan.consistency == contradiction && proven < commit {
-		switch planAppend(f.log, proven, req).consistency {
+		switch planAppend(g.log, proven, req).consistency {
 		case fits:
-			f.giveUpState()
+			g.giveUpState()
 			fallthrough
 		case mismatch:
 			return appendPlan{consistency: mismatch}, true
 		}
 	}
-	isDenied := plan.consistency == contradiction || contradicts(f.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
+	isDenied := plan.consistency == contradiction || contradicts(g.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
 	switch {
 	case !isDenied || !mayHaveLeftovers:
 		return plan, false
-	case lastTerm(req) < f.log.last.term:
+	case lastTerm(req) < g.log.last.term:
 		return appendPlan{consistency: fits}, true
 	default:
 		return appendPlan{consistency: contradiction}, false

@@ -164,11 +164,11 @@ func (g *soleVoterGuard) recordKnownSnapshot(isNewlyReceived bool) {
 	}
 }
 
-func (f *historyGuard) noteKnownSnapshot(isNewlyReceived bool) {
-	term := f.persistent.followedLeader.term
-	f.persistent.followedLeader = followedLeader{term, f.log.snapshotEnd, isNewlyReceived}
+func (g *historyGuard) noteKnownSnapshot(isNewlyReceived bool) {
+	term := g.persistent.followedLeader.term
+	g.persistent.followedLeader = followedLeader{term, g.log.snapshotEnd, isNewlyReceived}
 	if term > 0 { // with term 0 there is no record to store yet
-		f.base.save()
+		g.base.save()
 	}
 }
 

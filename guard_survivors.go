@@ -81,18 +81,18 @@ func (m historyRecord) hasNoDataAt(snapshotEnd entryID) bool {
 }
 
 // noteNoDataFlag records that the leader has no data, if its request says so.
-func (f *historyGuard) noteNoDataFlag(req *AppendEntriesRequest) {
+func (g *historyGuard) noteNoDataFlag(req *AppendEntriesRequest) {
 	if req.Capabilities&IsBlank != 0 {
-		f.noDataLeaderTerm = req.Term
+		g.noDataLeaderTerm = req.Term
 	}
 }
 
 // noteLeadersSnapshot records that the snapshot that ends at id has no data, if it comes from a
 // leader without data and ends before that leader's term. A later snapshot may have commands.
-func (f *historyGuard) noteLeadersSnapshot(id entryID) {
-	if m := f.persistent; f.noDataLeaderTerm == f.hardState.term && id.term < f.noDataLeaderTerm {
+func (g *historyGuard) noteLeadersSnapshot(id entryID) {
+	if m := g.persistent; g.noDataLeaderTerm == g.hardState.term && id.term < g.noDataLeaderTerm {
 		m.noDataSnapshot = id
-		f.setPersistent(m)
+		g.setPersistent(m)
 	}
 }
 
