@@ -1,0 +1,52 @@
+package raft
+
+import (
+	"context"
+)
+
+// This file runs a service's job while this server leads, and gives the job its fencing token.
+
+// RunAsLeader calls job in each leadership of this server, including the present one, once the FSM
+// has applied all earlier entries. It proposes no command. It blocks until ctx is done or the server
+// has stopped, waits for job to return, and returns ctx.Err() or [ErrRaftShutdown].
+//
+// The job's context ends with ctx and with the leadership, but not with a leadership transfer that
+// fails. It also ends before the FSM restores a snapshot from [Raft.Restore] or
+// [Raft.RestoreBackup], and job is called again after the restore or its rollback. The server does
+// not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that returns
+// by itself is not called again before the next leadership or restore.
+//
+// Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
+// restore, and meet another state than the job has seen. A job that restores ends its own context.
+//
+// A deposed leader may not know it yet, so its job can overlap with its successor's. Send token with
+// each request to another system, and let that system refuse a token below the highest that it has
+// seen. The token is the index of a committed entry of this leadership, after its last restore, so
+// every later leader and every successful restore has a higher one.
+//
+// A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
+// Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
+// systems that remember tokens. The same holds for a cluster or group that is created anew.
+//
+// A service that has no commands at all must start its servers with a join list, or apply one
+// command. A log without commands gives way to a server that has lost its disk and bootstraps
+// again, and the tokens then go back.
+func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
+	for ctx.Err() == nil {
+		if r.isStopping() {
+			return ErrRaftShutdown
+		}
+		r.jobPeriods.Run(ctx, r.stopping, func(ctx context.Context, token uint64) {
+			// If the period has ended meanwhile, the entry at token may be another leader's.
+			if r.WaitApplied(ctx, max(token, r.status().commit)) == nil && ctx.Err() == nil {
+				job(ctx, token)
+			}
+		})
+	}
+	return ctx.Err()
+}
+
+// allowJobs begins a period for the jobs of RunAsLeader, which ends with the leadership or before
+// the next restore of a user's snapshot. Its token is the end of the log. That entry is of this
+// term, and a job waits until it is applied, which proves that it is committed. The node must lead.
+func (n *node) allowJobs() { n.jobPeriods.Begin(n.log.last.index) }

@@ -1,0 +1,815 @@
+package raft
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+// This file tests a node on different SnapshotStores: the library's own, and those that rename,
+// merge or overwrite snapshots.
+
+// persistFunc is an FSMSnapshot that handles its sink itself.
+type persistFunc func(SnapshotSink) error
+
+func (f persistFunc) Persist(sink SnapshotSink) error { return f(sink) }
+func (persistFunc) Release()                          {}
+
+func listedIndexes(t *testing.T, snaps SnapshotStore) (indexes []uint64) {
+	t.Helper()
+	list, err := snaps.List()
+	must(t, err)
+	for _, meta := range list {
+		indexes = append(indexes, meta.Index)
+	}
+	return indexes
+}
+
+func persistAt(t *testing.T, snaps SnapshotStore, index uint64, wrap func(SnapshotSink) SnapshotSink, persist persistFunc) error {
+	t.Helper()
+	_, trans := NewInmemTransport("a")
+	sink, err := createSnapshot(snaps, entryID{index, 1}, configEntry{}, trans)
+	must(t, err)
+	if wrap != nil {
+		sink = wrap(sink)
+	}
+	return persistTo(sink, persist, func() { t.Errorf("the store has kept %s", sink.ID()) })
+}
+
+// A store that retains one snapshot keeps the old one until Persist has succeeded, although the new
+// one is listed and readable as soon as Persist has closed its sink.
+func TestOwnStoresWaitForPersist(t *testing.T) {
+	file := func(t *testing.T) SnapshotStore { return openSnapshots(t, t.TempDir(), 1) }
+	for kind, store := range map[string]struct {
+		open func(*testing.T) SnapshotStore
+		wrap func(SnapshotSink) SnapshotSink
+	}{
+		"files":    {open: file},
+		"memory":   {open: func(*testing.T) SnapshotStore { return NewInmemSnapshotStore() }},
+		"embedded": {file, func(s SnapshotSink) SnapshotSink { return struct{ *FileSnapshotSink }{s.(*FileSnapshotSink)} }},
+	} {
+		for name, tt := range map[string]struct {
+			end  func() error
+			want uint64
+		}{
+			"succeeds": {func() error { return nil }, 2},
+			"fails":    {func() error { return errors.New("no database") }, 1},
+			"panics":   {func() error { panic("a bug") }, 1},
+		} {
+			t.Run(kind+"/"+name, func(t *testing.T) {
+				snaps := store.open(t)
+				must(t, persistAt(t, snaps, 1, store.wrap, SnapshotSink.Close))
+				defer func() {
+					if panicked := recover() != nil; panicked != (name == "panics") {
+						t.Errorf("panicked: %v", panicked)
+					}
+					list, _ := snaps.List()
+					if len(list) != 1 || list[0].Index != tt.want || (&unfinishedSnapshots{store: snaps}).isFlagged(list[0]) {
+						t.Errorf("the store has %v, want only an unflagged snapshot at %d", listedIndexes(t, snaps), tt.want)
+					}
+				}()
+				_ = persistAt(t, snaps, 2, store.wrap, func(sink SnapshotSink) error {
+					io.WriteString(sink, "state")
+					must(t, sink.Close())
+					if files, ok := snaps.(*FileSnapshotStore); ok {
+						must(t, files.ReapSnapshots())
+					}
+					_, state, err := snaps.Open(sink.ID())
+					must(t, err)
+					data, _ := io.ReadAll(state)
+					if state.Close(); string(data) != "state" || !slices.Equal(listedIndexes(t, snaps), []uint64{2, 1}) {
+						t.Errorf("after Close the snapshot has %q, and the store has %v", data, listedIndexes(t, snaps))
+					}
+					return tt.end()
+				})
+			})
+		}
+	}
+}
+
+// Whatever a loss of power keeps, a closed snapshot is there, and it is flagged exactly until
+// Persist has returned.
+func TestFlagSurvivesACrash(t *testing.T) {
+	disk := crashtest.NewDisk()
+	open := func(disk *crashtest.Disk) *FileSnapshotStore {
+		s, err := openFileSnapshotStore(disk, "/data", 1, hclog.NewNullLogger())
+		must(t, err)
+		return s
+	}
+	check := func(wantFlagged bool) {
+		for _, crashed := range disk.Crashes(20, 1) {
+			s := open(crashed)
+			if list, _ := s.List(); len(list) != 1 || (&unfinishedSnapshots{store: s}).isFlagged(list[0]) != wantFlagged {
+				t.Errorf("want one snapshot with the flag %v in\n%v", wantFlagged, crashed)
+			}
+		}
+	}
+	must(t, persistAt(t, open(disk), 1, nil, func(sink SnapshotSink) error {
+		defer check(true)
+		return sink.Close()
+	}))
+	check(false)
+}
+
+// A snapshot whose flag can't be read is neither trusted nor removed.
+func TestUnreadableFlag(t *testing.T) {
+	disk := crashtest.NewDisk()
+	s, err := openFileSnapshotStore(disk, "/data", 1, hclog.NewNullLogger())
+	must(t, err)
+	must(t, persistAt(t, s, 1, nil, SnapshotSink.Close))
+	disk.SetBefore(func(_, path string) error { return map[string]error{"unfinished": syscall.EMFILE}[filepath.Base(path)] })
+	u := &unfinishedSnapshots{store: s}
+	u.removeFlagged("")
+	if list, _ := s.List(); len(list) != 1 || !u.has(list[0]) {
+		t.Errorf("the store has %v, want one snapshot that counts as unfinished", listedIndexes(t, s))
+	}
+}
+
+func TestNeedlessUnfinishedSnapshots(t *testing.T) {
+	for name, tt := range map[string]struct {
+		whole       []uint64
+		first, last uint64
+		isNeeded    bool
+	}{
+		"the log continues the previous snapshot": {[]uint64{5}, 6, 10, false},
+		"the log is complete":                     {nil, 1, 12, false},
+		"a whole snapshot has the same entries":   {[]uint64{10}, 0, 0, false},
+		"the log is compacted further":            {[]uint64{5}, 7, 12, true},
+		"the previous snapshot is gone":           {nil, 6, 12, true},
+		"the log ends earlier":                    {[]uint64{5}, 1, 9, true},
+		"the log is lost":                         {[]uint64{5}, 0, 0, true},
+	} {
+		logs := NewInmemStore()
+		for i := tt.first; i > 0 && i <= tt.last; i++ {
+			must(t, logs.StoreLog(&Log{Index: i, Term: 1}))
+		}
+		list := []*SnapshotMeta{{ID: "half", Index: 10, Term: 1}}
+		for _, index := range tt.whole {
+			list = append(list, &SnapshotMeta{ID: "whole", Index: index, Term: 1})
+		}
+		want := list
+		if !tt.isNeeded {
+			want = list[1:]
+		}
+		u := unfinishedSnapshots{failed: recordItems{failedByIDItem(entryID{10, 1}, "half")}}
+		if got := u.withoutRedundant(list, logs); !slices.Equal(got, want) {
+			t.Errorf("%s: %d snapshots are left, want %d", name, len(got), len(want))
+		}
+	}
+}
+
+type storeHabits struct {
+	isBusy       bool // List and Open fail for a second after each Close
+	renames      bool // a snapshot gets a new ID with Close, or once the store is no longer busy
+	listsNewest  bool
+	listsLive    bool // List shows only the FSM's state, which can't be restored
+	listsNoSizes bool
+	hides        bool // List leaves out a new snapshot for 300 ms
+	reusesIDs    bool // a snapshot is named by its last entry
+	hasOneID     bool
+	complains    bool // Close keeps the snapshot and fails
+	retains      int  // 0: all
+}
+
+type oddSnapshot struct {
+	meta SnapshotMeta
+	data string
+}
+
+// oddFiles is the part of an oddServer that survives a kill, apart from its InmemStore.
+type oddFiles struct {
+	storeHabits
+	snapshots []oddSnapshot // newest first
+	created   int
+	busyUntil time.Time
+	closedAt  time.Time
+	state     string       // the FSM's commands
+	live      SnapshotMeta // the FSM's position
+}
+
+// oddServer is the stores and the FSM of one server. The FSM keeps its state on disk.
+type oddServer struct {
+	*InmemStore
+	t       *testing.T
+	conf    *Config
+	raft    *Raft
+	leader  *InmemTransport
+	onStep  func() // called with mu held, before and after each call that is part of an install
+	persist func(sink SnapshotSink, state string) error
+
+	mu sync.Mutex
+	oddFiles
+	restores, refusals int
+	isHeld             bool // an FSMSnapshot has not been released
+	heldLists          int  // the calls of List meanwhile
+}
+
+var oddMembers = Configuration{Servers: []Server{{ID: "a", Address: "a"}, {ID: "f", Address: "f"}}}
+
+func withOddServer(t *testing.T, name string, habits storeHabits, test func(t *testing.T, s *oddServer)) {
+	t.Run(name, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
+			s := &oddServer{InmemStore: NewInmemStore(), t: t, conf: DefaultConfig(), oddFiles: oddFiles{storeHabits: habits}}
+			s.conf.LocalID, s.conf.LogOutput, s.conf.TrailingLogs = "f", io.Discard, 1
+			must(t, BootstrapCluster(s.conf, s, s, s, addrTransport{}, oddMembers))
+			test(t, s)
+		})
+	})
+}
+
+func (s *oddServer) start() {
+	s.t.Helper()
+	_, trans := NewInmemTransport("f")
+	_, s.leader = NewInmemTransportWithTimeout("a", time.Second)
+	s.leader.Connect("f", trans)
+	r, err := NewRaft(s.conf, s, s, s, s, trans)
+	must(s.t, err)
+	s.raft = r
+	s.t.Cleanup(func() { _ = r.Shutdown().Error() })
+}
+
+func (s *oddServer) stop() { must(s.t, s.raft.Shutdown().Error()) }
+
+// restart starts the server again, after the store has renamed its snapshots if it does that.
+func (s *oddServer) restart() {
+	s.t.Helper()
+	s.stop()
+	time.Sleep(2 * time.Second)
+	s.rename()
+	s.start()
+}
+
+// killed returns what a kill leaves of the server.
+func (s *oddServer) killed() *oddServer {
+	k := &oddServer{InmemStore: NewInmemStore(), t: s.t, conf: s.conf, oddFiles: s.oddFiles}
+	k.snapshots = slices.Clone(s.snapshots)
+	for index := range uint64(10) {
+		if e := new(Log); s.GetLog(index, e) == nil {
+			_ = k.StoreLog(e)
+		}
+	}
+	if record, err := s.Get(stablekeys.Unrestored); err == nil {
+		_ = k.Set(stablekeys.Unrestored, record)
+	}
+	_ = saveHardState(k, hardState{term: 2})
+	return k
+}
+
+func (s *oddServer) step() (end func()) {
+	s.mu.Lock()
+	if s.onStep == nil {
+		return s.mu.Unlock
+	}
+	s.onStep()
+	return func() { s.onStep(); s.mu.Unlock() }
+}
+
+var oddLeader = RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}
+
+// send commits the entries from lo to hi. Each command is its own index.
+func (s *oddServer) send(lo, hi uint64) {
+	req := &AppendEntriesRequest{RPCHeader: oddLeader, Term: 2, PrevLogEntry: lo - 1, PrevLogTerm: min(lo-1, 2), LeaderCommitIndex: hi}
+	for index := lo; index <= hi; index++ {
+		req.Entries = append(req.Entries, &Log{Index: index, Term: 2})
+	}
+	must(s.t, s.leader.AppendEntries("f", "f", req, new(AppendEntriesResponse)))
+	time.Sleep(2 * time.Second)
+}
+
+func (s *oddServer) install() error {
+	return s.leader.InstallSnapshot("f", "f", &InstallSnapshotRequest{RPCHeader: oddLeader, SnapshotVersion: 1, Term: 2, LastLogIndex: 6, LastLogTerm: 2,
+		Configuration: EncodeConfiguration(oddMembers), ConfigurationIndex: 1, Size: 5}, new(InstallSnapshotResponse), strings.NewReader("23456"))
+}
+
+// expectAll lets a leader with the whole log bring the server to entry 7.
+func (s *oddServer) expectAll() {
+	s.t.Helper()
+	s.send(s.raft.LastIndex()+1, 7)
+	defer s.step()()
+	if s.state != "234567" {
+		s.t.Errorf("the FSM has %q, want 234567", s.state)
+	}
+}
+
+func (s *oddServer) Set(key, value []byte) error {
+	defer s.step()()
+	return s.InmemStore.Set(key, value)
+}
+
+func (s *oddServer) DeleteRange(lo, hi uint64) error {
+	defer s.step()()
+	return s.InmemStore.DeleteRange(lo, hi)
+}
+
+func (s *oddServer) setState(state string) {
+	s.state = state
+	s.live = SnapshotMeta{Version: 1, ID: "live", Index: uint64(len(state) + 1), Term: 2, Configuration: oddMembers, ConfigurationIndex: 1}
+}
+
+func (s *oddServer) Apply(e *Log) any {
+	defer s.step()()
+	if e.Index > s.live.Index {
+		s.setState(s.state + fmt.Sprint(e.Index))
+	}
+	return nil
+}
+
+func (s *oddServer) Restore(r io.ReadCloser) error {
+	defer s.step()()
+	if s.restores++; s.refusals > 0 {
+		s.refusals--
+		return errInjected
+	}
+	data, err := io.ReadAll(r)
+	s.setState(string(data))
+	return err
+}
+
+type oddState struct {
+	server  *oddServer
+	state   string
+	persist func(SnapshotSink, string) error
+}
+
+func (o oddState) Persist(sink SnapshotSink) error {
+	if o.persist == nil {
+		return journalState{o.state}.Persist(sink)
+	}
+	return o.persist(sink, o.state)
+}
+
+func (o oddState) Release() {
+	defer o.server.step()()
+	o.server.isHeld = false
+}
+
+func (s *oddServer) Snapshot() (FSMSnapshot, error) {
+	defer s.step()()
+	s.isHeld = true
+	return oddState{s, s.state, s.persist}, nil
+}
+
+func closesHalf(sink SnapshotSink, state string) error {
+	return errors.Join(journalState{state[:1]}.Persist(sink), errInjected)
+}
+
+func cancelsSink(sink SnapshotSink, _ string) error { return errors.Join(sink.Cancel(), errInjected) }
+
+func (s *oddServer) setPersist(persist func(SnapshotSink, string) error) {
+	defer s.step()()
+	s.persist = persist
+}
+
+func (s *oddServer) beBusy(d time.Duration) {
+	defer s.step()()
+	s.busyUntil = time.Now().Add(d)
+}
+
+func (s *oddServer) failSnapshot(persist func(SnapshotSink, string) error) {
+	s.t.Helper()
+	s.setPersist(persist)
+	if err := s.raft.Snapshot().Error(); !errors.Is(err, errInjected) {
+		s.t.Fatalf("Snapshot returns %v", err)
+	}
+}
+
+func (s *oddServer) rename() {
+	for i := 0; s.renames && i < len(s.snapshots); i++ {
+		s.snapshots[i].meta.ID += "'"
+	}
+}
+
+func (s *oddServer) List() (listed []*SnapshotMeta, err error) {
+	defer s.step()()
+	if s.isHeld {
+		s.heldLists++
+	}
+	if time.Now().Before(s.busyUntil) {
+		return nil, errors.New("busy")
+	}
+	if live := s.live; s.listsLive && live.Index > 0 {
+		return []*SnapshotMeta{&live}, nil
+	}
+	for i, snapshot := range s.snapshots {
+		if s.listsNoSizes {
+			snapshot.meta.Size = 0
+		}
+		if i == 0 && s.hides && time.Since(s.closedAt) < 300*time.Millisecond {
+			continue
+		}
+		if i == 0 || !s.listsNewest {
+			listed = append(listed, &snapshot.meta)
+		}
+	}
+	return listed, nil
+}
+
+func (s *oddServer) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	defer s.step()()
+	for _, snapshot := range s.snapshots {
+		if snapshot.meta.ID == id && !time.Now().Before(s.busyUntil) {
+			return &snapshot.meta, io.NopCloser(strings.NewReader(snapshot.data)), nil
+		}
+	}
+	return nil, nil, errors.New("busy, or no such snapshot")
+}
+
+func (s *oddServer) Create(v SnapshotVersion, index, term uint64, c Configuration, at uint64, _ Transport) (SnapshotSink, error) {
+	defer s.step()()
+	s.created++
+	id := fmt.Sprint("s", s.created)
+	switch {
+	case s.reusesIDs:
+		id = fmt.Sprint(term, "-", index)
+	case s.hasOneID:
+		id = "only"
+	}
+	return &oddSink{server: s, meta: SnapshotMeta{Version: v, ID: id, Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
+}
+
+type oddSink struct {
+	bytes.Buffer
+	server *oddServer
+	meta   SnapshotMeta
+	end    sinkEnd
+}
+
+func (k *oddSink) ID() string    { return k.meta.ID }
+func (k *oddSink) Cancel() error { return k.end.cancel(func() error { return nil }) }
+
+func (k *oddSink) Close() error {
+	return k.end.close(func() error {
+		s := k.server
+		defer s.step()()
+		k.meta.Size, s.closedAt = int64(k.Len()), time.Now()
+		s.snapshots = slices.DeleteFunc(s.snapshots, func(old oddSnapshot) bool { return old.meta.ID == k.ID() })
+		s.snapshots = slices.Insert(s.snapshots, 0, oddSnapshot{k.meta, k.String()})
+		if s.rename(); s.retains > 0 {
+			s.snapshots = s.snapshots[:min(len(s.snapshots), s.retains)]
+		}
+		if s.isBusy {
+			s.busyUntil = time.Now().Add(time.Second)
+		}
+		if s.complains {
+			return errInjected
+		}
+		return nil
+	})
+}
+
+// startWithBase starts the server, and gives it a snapshot of entry 3.
+func (s *oddServer) startWithBase() {
+	s.start()
+	s.send(2, 3)
+	must(s.t, s.raft.Snapshot().Error())
+	time.Sleep(2 * time.Second)
+}
+
+// A server is killed or shut down at each step of an install. It loses no command, never restores
+// a store's live state, and honours NoSnapshotRestoreOnStart once it has the snapshot's state.
+func TestInstallEndsAtEveryStep(t *testing.T) {
+	for name, habits := range map[string]storeHabits{
+		"busy":          {isBusy: true},
+		"renaming":      {renames: true},
+		"merging":       {isBusy: true, renames: true, retains: 1},
+		"complaining":   {isBusy: true, renames: true, complains: true},
+		"live":          {listsLive: true},
+		"live and busy": {listsLive: true, isBusy: true},
+	} {
+		for at, isLast := 1, false; !isLast; at++ {
+			isLast = true
+			withOddServer(t, fmt.Sprint(name, "/", at), habits, func(t *testing.T, s *oddServer) {
+				s.conf.NoSnapshotRestoreOnStart = true
+				s.start()
+				s.send(2, 3)
+				var killed *oddServer
+				steps, end := 0, s.step()
+				s.onStep = func() {
+					if steps++; steps == at {
+						killed = s.killed()
+						s.raft.Shutdown()
+					}
+				}
+				end()
+				err := s.install()
+				s.stop()
+				if s.onStep, isLast = nil, killed == nil; isLast {
+					must(t, err)
+					if s.restart(); s.restores != 1 {
+						t.Errorf("%d restores, want 1", s.restores)
+					}
+					return
+				}
+				for _, s := range []*oddServer{killed, s} {
+					s.restores = 0
+					s.rename()
+					if s.start(); s.listsLive && s.restores > 0 {
+						t.Error("the start has restored the FSM")
+					}
+					synctest.Wait() // the start updates the record in the background
+					s.restores = 0
+					if s.restart(); s.restores > 0 {
+						t.Error("the second start has restored the FSM")
+					}
+					s.expectAll()
+				}
+			})
+		}
+	}
+}
+
+func TestRenamedSnapshotStaysRefused(t *testing.T) {
+	for name, after := range map[string]func(s *oddServer) (applied uint64){
+		"and is not used": func(*oddServer) uint64 { return 3 },
+		"unlike a second copy": func(s *oddServer) uint64 {
+			must(s.t, s.install())
+			return 6
+		},
+		"unlike the server's own": func(s *oddServer) uint64 {
+			s.send(4, 6)
+			must(s.t, s.raft.Snapshot().Error())
+			time.Sleep(time.Second)
+			return 6
+		},
+		"unlike that of a service's own recovery": func(s *oddServer) uint64 {
+			s.stop()
+			sink, _ := s.Create(1, 6, 2, oddMembers, 1, nil)
+			must(s.t, errors.Join(journalState{"23456"}.Persist(sink), deleteLog(s)))
+			return 6
+		},
+	} {
+		withOddServer(t, name, storeHabits{renames: true}, func(t *testing.T, s *oddServer) {
+			s.refusals = 1
+			s.startWithBase()
+			if s.install() == nil {
+				t.Fatal("the snapshot was not refused")
+			}
+			time.Sleep(time.Second)
+			want := after(s)
+			for range 2 {
+				if s.restart(); s.raft.AppliedIndex() != want {
+					t.Errorf("the server starts at entry %d, want %d", s.raft.AppliedIndex(), want)
+				}
+			}
+			s.expectAll()
+		})
+	}
+}
+
+func TestOverwrittenSnapshotIsNotRestoredAsTheBase(t *testing.T) {
+	withOddServer(t, "one ID", storeHabits{hasOneID: true}, func(t *testing.T, s *oddServer) {
+		s.refusals = 1
+		s.startWithBase()
+		_ = s.install()
+		time.Sleep(time.Minute)
+		if s.stop(); s.raft.AppliedIndex() != s.live.Index {
+			t.Errorf("the node has applied %d, and its FSM %d", s.raft.AppliedIndex(), s.live.Index)
+		}
+	})
+}
+
+func TestCallersFindARenamedSnapshot(t *testing.T) {
+	withOddServer(t, "merging", storeHabits{isBusy: true, renames: true, retains: 1}, func(t *testing.T, s *oddServer) {
+		must(t, RecoverCluster(s.conf, nil, s, s, s, addrTransport{}, Configuration{Servers: oddMembers.Servers[1:]}))
+		s.start()
+		<-s.raft.LeaderCh()
+		must(t, s.raft.Restore(&SnapshotMeta{Version: 1, Size: 2}, strings.NewReader("23"), 0))
+		must(t, s.raft.Backup(t.Context(), io.Discard))
+	})
+}
+
+// After a failure that could cost a whole snapshot, only users and SnapshotThreshold cause another
+// attempt, also after a restart. The server starts from the whole snapshot.
+func TestFailedSnapshotCostsNoWholeOne(t *testing.T) {
+	for name, habits := range map[string]storeHabits{
+		"plain":             {retains: 2},
+		"lists its newest":  {retains: 2, listsNewest: true},
+		"busy":              {retains: 2, isBusy: true},
+		"renaming":          {retains: 2, renames: true},
+		"busy and renaming": {retains: 2, isBusy: true, renames: true},
+	} {
+		withOddServer(t, name, habits, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			s.send(4, 6)
+			s.failSnapshot(closesHalf)
+			for range 2 {
+				time.Sleep(5 * time.Minute)
+				s.restart()
+				s.expectAll()
+			}
+			if s.stop(); s.created != 2 {
+				t.Errorf("%d snapshots were begun, want 2", s.created)
+			}
+		})
+	}
+}
+
+func TestCostlySnapshotIsNotRetriedForPeersOrSpace(t *testing.T) {
+	s := staged(t, "cluster 3")
+	n := s.node("n1").raft
+	n.snapshotSchedule.isRequested = true
+	n.handleSnapshotTaken(snapshotTakenEvent{err: errInjected, isCostly: true})
+	p := new(peer)
+	_ = n.leadership.checkInstalled(p, snapshotSentEvent{err: errNoneToSend})
+	_ = n.leadership.checkInstalled(p, snapshotSentEvent{outgoing: new(outgoingSnapshot), meta: new(SnapshotMeta), resp: new(InstallSnapshotResponse)})
+	if n.snapshotSchedule.isRequested || n.snapshotSchedule.requestForSpace(false) {
+		t.Error("the snapshot is tried again early")
+	}
+}
+
+func TestUnlistedBaseIsSent(t *testing.T) {
+	withOddServer(t, "lists its newest", storeHabits{listsNewest: true}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.send(4, 6)
+		s.failSnapshot(closesHalf)
+		log := &logTerms{leaderTerm: 2, unfinished: &s.raft.fsm.unfinishedSnapshots, base: "s1"}
+		if meta, _, err := openNewest(s, s.raft.committed, log, s.raft.logger); err != nil || meta.Index != 3 {
+			t.Errorf("a leader would send %+v, with the error %v", meta, err)
+		}
+	})
+}
+
+func TestEarlyRetriesEndWithAReceivedSnapshot(t *testing.T) {
+	withOddServer(t, "retains one", storeHabits{retains: 1}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.send(4, 4)
+		s.failSnapshot(closesHalf)
+		must(t, s.install())
+		s.send(7, 7)
+		time.Sleep(time.Minute)
+		s.restart()
+		s.expectAll()
+	})
+}
+
+func TestSnapshotsOfTheSameName(t *testing.T) {
+	for name, history := range map[string]func(s *oddServer){
+		"cancelled": func(s *oddServer) { s.failSnapshot(cancelsSink) },
+		"cancelled while the store is busy": func(s *oddServer) {
+			s.failSnapshot(func(SnapshotSink, string) error {
+				s.busyUntil = time.Now().Add(time.Second)
+				return errInjected
+			})
+		},
+		"cancelled in a recovery": func(s *oddServer) {
+			s.stop()
+			s.persist = cancelsSink
+			if err := RecoverCluster(s.conf, s, s, s, s, addrTransport{}, oddMembers); !errors.Is(err, errInjected) {
+				s.t.Fatalf("the recovery returns %v", err)
+			}
+		},
+		"overwritten, and replaced during the shutdown": func(s *oddServer) {
+			s.failSnapshot(closesHalf)
+			end := s.step()
+			s.persist = func(sink SnapshotSink, state string) error {
+				<-s.raft.Done()
+				return journalState{state}.Persist(sink)
+			}
+			end()
+			time.Sleep(5 * time.Second)
+		},
+	} {
+		withOddServer(t, name, storeHabits{reusesIDs: true}, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			history(s)
+			s.restart()
+			s.expectAll()
+		})
+	}
+}
+
+// The server neither restores a failed snapshot nor condemns a whole one. It replaces the failed
+// one unasked only if no whole one is left.
+func TestStartAfterFailedSnapshot(t *testing.T) {
+	fails := func(persist func(SnapshotSink, string) error) func(*oddServer) {
+		return func(s *oddServer) { s.failSnapshot(persist) }
+	}
+	sameSize := fails(func(sink SnapshotSink, _ string) error {
+		return errors.Join(journalState{"2_"}.Persist(sink), errInjected)
+	})
+	fills := func(s *oddServer) {
+		s.send(4, 6)
+		for range max(1, s.retains) {
+			s.failSnapshot(closesHalf)
+		}
+	}
+	for name, tt := range map[string]struct {
+		habits  storeHabits
+		history func(*oddServer)
+		created int
+	}{
+		"none left, busy":             {storeHabits{retains: 1, isBusy: true}, fills, 3},
+		"none left, lists its newest": {storeHabits{retains: 2, listsNewest: true}, fills, 4},
+		"cancelled, no sizes":         {storeHabits{reusesIDs: true, listsNoSizes: true}, fails(cancelsSink), 2},
+		"overwritten, same size":      {storeHabits{reusesIDs: true}, sameSize, 3},
+		"twin of the same size":       {storeHabits{}, sameSize, 2},
+		"unlisted twin":               {storeHabits{listsNewest: true}, fails(closesHalf), 2},
+		"renamed twin":                {storeHabits{renames: true}, fails(closesHalf), 2},
+		"renamed twin, busy":          {storeHabits{renames: true, isBusy: true}, fails(closesHalf), 2},
+		"merged to another size": {storeHabits{}, func(s *oddServer) {
+			fills(s)
+			synctest.Wait()
+			defer s.step()()
+			s.snapshots = s.snapshots[:1]
+			merged := &s.snapshots[0]
+			merged.meta.ID, merged.meta.Size, merged.data = "merged", 3, "234"
+		}, 3},
+	} {
+		withOddServer(t, name, tt.habits, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			tt.history(s)
+			s.setPersist(nil)
+			time.Sleep(5 * time.Minute)
+			s.restart()
+			s.expectAll()
+			if s.stop(); s.created != tt.created {
+				t.Errorf("%d snapshots were begun, want %d", s.created, tt.created)
+			}
+		})
+	}
+}
+
+// A store may need the database that an FSMSnapshot holds until its Release.
+func TestNoListWhileSnapshotIsHeld(t *testing.T) {
+	withOddServer(t, "plain", storeHabits{}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.failSnapshot(cancelsSink)
+		s.stop()
+		if err := RecoverCluster(s.conf, s, s, s, s, addrTransport{}, oddMembers); !errors.Is(err, errInjected) || s.heldLists > 0 {
+			t.Errorf("%d calls of List before Release; the recovery returns %v", s.heldLists, err)
+		}
+	})
+}
+
+// killsDuring returns what a kill leaves of the server at each step of an action.
+func (s *oddServer) killsDuring(action func() error) (killed []*oddServer) {
+	end := s.step()
+	s.onStep = func() { killed = append(killed, s.killed()) }
+	end()
+	must(s.t, action())
+	s.stop()
+	return killed
+}
+
+func TestReceivedSnapshotIsMergedAfterAKill(t *testing.T) {
+	for name, id := range map[string]string{"into the base": "s1", "and not yet deleted": "merged"} {
+		withOddServer(t, name, storeHabits{}, func(t *testing.T, s *oddServer) {
+			s.conf.NoSnapshotRestoreOnStart = true
+			s.startWithBase()
+			for _, k := range s.killsDuring(s.install) {
+				merged := k.snapshots[0]
+				if merged.meta.ID = id; id == "s1" {
+					k.snapshots = nil
+				}
+				k.snapshots = slices.Insert(k.snapshots, 0, merged)
+				k.start()
+				k.expectAll()
+				k.stop()
+			}
+		})
+	}
+}
+
+func TestCancelledSnapshotCondemnsNoLaterOne(t *testing.T) {
+	for _, busy := range []time.Duration{time.Second, time.Minute} {
+		withOddServer(t, fmt.Sprint("busy for ", busy), storeHabits{retains: 1}, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			s.send(4, 6)
+			s.failSnapshot(func(SnapshotSink, string) error {
+				s.beBusy(busy)
+				return errInjected
+			})
+			s.setPersist(nil)
+			time.Sleep(busy)
+			for _, k := range s.killsDuring(func() error { return s.raft.Snapshot().Error() }) {
+				k.start()
+				k.expectAll()
+				k.stop()
+			}
+		})
+	}
+}
+
+func TestReceivedSnapshotIsHiddenDuringAMerge(t *testing.T) {
+	withOddServer(t, "renaming", storeHabits{hides: true, renames: true}, func(t *testing.T, s *oddServer) {
+		s.conf.NoSnapshotRestoreOnStart = true
+		s.startWithBase()
+		_ = s.install() // it fails if the FSM does not find the snapshot
+		s.restart()
+		s.expectAll()
+	})
+}
