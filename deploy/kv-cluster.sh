@@ -112,10 +112,10 @@ update_join_lists() (
 )
 
 # wait_until_well prints the cluster's status every second, until all is well.
-wait_until_well() { list_servers > /dev/null && until raftctl status $(addresses); do sleep 1; done; }
+wait_until_well() { addresses > /dev/null && until raftctl status $(addresses); do sleep 1; done; }
 
 # wait_until_spare ID waits until the cluster can do without that server.
-wait_until_spare() { list_servers > /dev/null && until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
+wait_until_spare() { addresses > /dev/null && until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
 
 # one_at_a_time COMMAND [ID...] runs "COMMAND ID" for those servers or for all, once the cluster can do without each. The
 # command must not return before the server has stopped. A failure ends the loop, because the server may be about to stop,
