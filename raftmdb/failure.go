@@ -115,6 +115,9 @@ func (s *MDBStore) judge(err error, number syscall.Errno) error {
 			return room
 		}
 	}
+	if errors.Is(err, errShortWrite) {
+		return syscall.ENOSPC // space was freed between the write and the probe
+	}
 	if isFull(err) {
 		return err
 	}

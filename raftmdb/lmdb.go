@@ -48,6 +48,7 @@ static int raftmdb_put(MDB_txn *txn, MDB_dbi dbi, void *key, size_t keySize, voi
 import "C"
 
 import (
+	"fmt"
 	"runtime"
 	"syscall"
 	"unsafe"
@@ -81,6 +82,9 @@ func (e lmdbError) Unwrap() error {
 	}
 	return nil
 }
+
+// errShortWrite is the EIO that LMDB reports for a short write, although no system call has failed.
+var errShortWrite = fmt.Errorf("short write: %w", syscall.EIO)
 
 func errorOf(rc C.int) error {
 	switch {
@@ -201,7 +205,12 @@ func (e env) commit(flags C.uint, f func(txn) error) error {
 		return err
 	}
 	ended = true // a commit frees the transaction even if it fails
-	return errorOf(C.mdb_txn_commit(tx.c))
+	rc, errno := C.mdb_txn_commit(tx.c)
+	err := errorOf(rc)
+	if err == syscall.EIO && errno == nil {
+		return errShortWrite
+	}
+	return err
 }
 
 // id returns the ID of a write transaction, or of the last commit that a read transaction sees.

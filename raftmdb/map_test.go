@@ -140,25 +140,32 @@ func TestNoRoomToMap(t *testing.T) {
 	}
 }
 
+// fileSizeLimit also applies to the files that the test runner writes, so it must exceed their size.
+const fileSizeLimit = 4 << 20
+
+// fillDisk simulates a full disk with a limit on the size of files, until the test calls free.
+func fillDisk(t *testing.T) (free func()) {
+	var none syscall.Rlimit
+	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
+	limit := none
+	limit.Cur = fileSizeLimit
+	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit))
+	free = func() { must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &none)) }
+	t.Cleanup(free)
+	return free
+}
+
 // On a full disk StoreLogs returns the system's error and stores nothing, and it succeeds again
-// once there is space. A limit on the size of files simulates the full disk.
+// once there is space.
 func TestFullDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 100, 1)))
 	before := contents(t, s)
-	var none syscall.Rlimit
-	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
-	// The limit also applies to the files that the test runner writes, so it must exceed their
-	// size.
-	const room = 4 << 20
 	more := entries(101, 2000, 1)
 	for _, e := range more {
 		e.Data = make([]byte, 4<<10)
 	}
-	limit := none
-	limit.Cur = room
-	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit))
-	defer syscall.Setrlimit(syscall.RLIMIT_FSIZE, &none)
+	free := fillDisk(t)
 	for range 3 {
 		err := s.StoreLogs(more)
 		if !errors.Is(err, syscall.EFBIG) || errors.Is(err, syscall.EIO) {
@@ -169,10 +176,26 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("got %s, want %s", got, before)
 	}
 	must(t, s.SetUint64([]byte("CurrentTerm"), 5), s.DeleteRange(1, 50))
-	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &none))
+	free()
 	must(t, s.StoreLogs(more))
 	if got := len(indexes(t, s)); got != 1950 {
 		t.Errorf("the log has %d entries, want 1950", got)
 	}
 	must(t, s.Close(), verify(s.dir.data()))
+}
+
+// A write that a full disk has cut short is harmless, even if the disk has space again by the time
+// the store looks for the cause.
+func TestSpaceIsFreedRightAfterAShortWrite(t *testing.T) {
+	s := openNew(t)
+	free := fillDisk(t)
+	err := s.env.write(func(tx txn) error { return tx.put(s.conf, []byte("key"), make([]byte, fileSizeLimit)) })
+	free()
+	var number syscall.Errno
+	if !errors.As(err, &number) {
+		t.Fatalf("the write returned %v, want a system error", err)
+	}
+	if err := s.judge(err, number); !isFull(err) || errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want the error of a full disk", err)
+	}
 }
