@@ -20,6 +20,10 @@ import (
 // any other failed write the content of the disk is unknown, and the page cache may show data that
 // was never stored. The store then fails every call and writes nothing until it is reopened (R16).
 
+// errShortDespiteSpace reports a short write after which the disk passed a sync and had space. It
+// counts as a broken disk if the transaction fails in this way twice.
+var errShortDespiteSpace = fmt.Errorf("short write on a disk that has space: %w", syscall.EIO)
+
 // write calls f in a transaction that is durable if write returns nil, and is rolled back
 // otherwise. If the disk is full, write frees the reserved disk space and calls f again. All writes
 // go through this method, except those that store log entries.
@@ -75,6 +79,9 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 // caller holds s.writing.
 func (s *MDBStore) transact(f func(txn) error) error {
 	err := s.run(s.commit, f)
+	if errors.Is(err, errShortDespiteSpace) {
+		err = s.run(s.commit, f) // the disk may have been full until just before the probe
+	}
 	if !vfs.IsBroken(err) {
 		return err
 	}
@@ -111,12 +118,13 @@ func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	}
 	if number == syscall.EIO && !errors.Is(err, errPanic) {
 		// LMDB also reports EIO for a short write on a full disk.
-		if room := s.dir.probeSpace(); isFull(room) {
+		room := s.dir.probeSpace()
+		if isFull(room) {
 			return room
 		}
-	}
-	if errors.Is(err, errShortWrite) {
-		return syscall.ENOSPC // space was freed between the write and the probe
+		if room == nil && errors.Is(err, errShortWrite) {
+			return vfs.Broken(errShortDespiteSpace)
+		}
 	}
 	if isFull(err) {
 		return err

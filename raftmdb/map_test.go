@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file tests the growth of LMDB's memory map, and a full disk.
@@ -184,18 +185,40 @@ func TestFullDisk(t *testing.T) {
 	must(t, s.Close(), verify(s.dir.data()))
 }
 
-// A write that a full disk has cut short is harmless, even if the disk has space again by the time
-// the store looks for the cause.
-func TestSpaceIsFreedRightAfterAShortWrite(t *testing.T) {
-	s := openNew(t)
-	free := fillDisk(t)
-	err := s.env.write(func(tx txn) error { return tx.put(s.conf, []byte("key"), make([]byte, fileSizeLimit)) })
-	free()
-	var number syscall.Errno
-	if !errors.As(err, &number) {
-		t.Fatalf("the write returned %v, want a system error", err)
+// hookedFile calls a function before each sync.
+type hookedFile struct {
+	vfs.File
+	beforeSync func()
+}
+
+func (f hookedFile) Sync() error {
+	f.beforeSync()
+	return f.File.Sync()
+}
+
+// A full disk may have space again by the time the store looks for the cause of a short write. The
+// store then repeats the transaction, and takes a second such failure for a broken disk.
+func TestShortWriteOnADiskWithSpace(t *testing.T) {
+	key, value := []byte("key"), make([]byte, fileSizeLimit)
+	write := func(s *MDBStore, shortWrites int) error {
+		free := func() {}
+		s.dir.file = hookedFile{s.dir.file, func() { free() }} // judge syncs before it probes
+		return s.write(func(tx txn) error {
+			if shortWrites > 0 {
+				shortWrites--
+				free = fillDisk(t)
+			}
+			return tx.put(s.conf, key, value)
+		})
 	}
-	if err := s.judge(err, number); !isFull(err) || errors.Is(err, syscall.EIO) {
-		t.Errorf("got %v, want the error of a full disk", err)
+
+	s := openNew(t)
+	must(t, write(s, 1))
+	if got, err := s.Get(key); err != nil || !bytes.Equal(got, value) {
+		t.Errorf("after one short write, Get returned %d bytes and %v, want the value", len(got), err)
+	}
+
+	if err := write(openNew(t), 2); !vfs.IsBroken(err) {
+		t.Errorf("two short writes returned %v, want the error of a broken disk", err)
 	}
 }
