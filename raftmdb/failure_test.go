@@ -52,6 +52,33 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
+// fileWithSync is a file whose Sync is replaced.
+type fileWithSync struct {
+	vfs.File
+	sync func() error
+}
+
+func (f fileWithSync) Sync() error { return f.sync() }
+
+// LMDB reports a failed flush with the same EIO as a short write. The store must not repeat that
+// transaction, even if its own sync succeeds.
+func TestFailedFlushIsNotRepeated(t *testing.T) {
+	crashtest.InChild(t, func(base string) {
+		s, err := NewMDBStore(base)
+		must(t, err)
+		s.dir.file = fileWithSync{s.dir.file, func() error { return nil }}
+		crashtest.FailFlushes(t, syscall.EIO)
+		attempts := 0
+		err = s.write(func(tx txn) error {
+			attempts++
+			return tx.put(s.conf, []byte("key"), []byte("value"))
+		})
+		if attempts != 1 || !vfs.IsBroken(err) {
+			t.Errorf("got %v after %d attempts, want the error of a broken disk after one", err, attempts)
+		}
+	})
+}
+
 // After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore
 // locks the file and reloads it before the first read, so that later writes build on the content of
 // the disk.

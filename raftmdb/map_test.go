@@ -185,24 +185,16 @@ func TestFullDisk(t *testing.T) {
 	must(t, s.Close(), verify(s.dir.data()))
 }
 
-// hookedFile calls a function before each sync.
-type hookedFile struct {
-	vfs.File
-	beforeSync func()
-}
-
-func (f hookedFile) Sync() error {
-	f.beforeSync()
-	return f.File.Sync()
-}
-
 // A full disk may have space again by the time the store looks for the cause of a short write. The
 // store then repeats the transaction, and takes a second such failure for a broken disk.
 func TestShortWriteOnADiskWithSpace(t *testing.T) {
 	key, value := []byte("key"), make([]byte, fileSizeLimit)
 	write := func(s *MDBStore, shortWrites int) error {
 		free := func() {}
-		s.dir.file = hookedFile{s.dir.file, func() { free() }} // judge syncs before it probes
+		s.dir.file = fileWithSync{s.dir.file, func() error { // judge syncs before it probes
+			free()
+			return nil
+		}}
 		return s.write(func(tx txn) error {
 			if shortWrites > 0 {
 				shortWrites--
