@@ -492,8 +492,8 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 	case old == nil && by == nil:
 		return
 	case old == nil:
-		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, "+
-			"then replace it like a server with a lost disk", "index", by.Index)
+		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk",
+			"index", by.Index)
 	case by == nil:
 		logger.Info("this server's state no longer counts as diverged")
 	}
