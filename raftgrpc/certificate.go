@@ -37,8 +37,7 @@ func (t *Transport) CheckPeerTrust(id raft.ServerID, addr raft.ServerAddress) er
 	return t.probes.Distrust(string(id), string(addr))
 }
 
-// shakeHands opens a connection and ends it. It returns only errors about certificates. gRPC gives
-// the reason for a failed connection only to a call, which then fails without being sent.
+// shakeHands opens a connection and ends it. It returns only errors about certificates.
 func (t *Transport) shakeHands(id, addr string) error {
 	c, err := t.conns.dial(raft.ServerID(id), t.reach(raft.ServerID(id), raft.ServerAddress(addr)), false)
 	if err != nil {
@@ -53,8 +52,7 @@ func (t *Transport) shakeHands(id, addr string) error {
 			return nil
 		}
 	}
-	_, err = c.NewStream(ctx, new(grpc.StreamDesc), "/", grpc.WaitForReady(false))
-	if err != nil && attest.IsRefusal(err.Error()) {
+	if err := dialFailure(ctx, c); attest.IsRefusal(err.Error()) {
 		return err
 	}
 	return nil

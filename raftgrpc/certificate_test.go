@@ -1,6 +1,7 @@
 package raftgrpc_test
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 	"strings"
@@ -85,7 +86,7 @@ func TestPeerTrust(t *testing.T) {
 			go server.Serve(listener)
 			defer server.Stop()
 			trans := raftgrpc.New("n1:0", grpc.WithTransportCredentials(credentials.NewTLS(own)), raftgrpc.WithLogger(hclog.NewNullLogger()),
-				raftgrpc.WithCertificateWatch(&raft.TransportTLS{Config: func() (*tls.Config, error) { return own, nil }}))
+				raftgrpc.WithCertificateWatch(&raft.TransportTLS{Config: func() (*tls.Config, error) { return own, nil }}), checkMethodNames(t))
 			defer trans.Close()
 			addr := raft.ServerAddress(listener.Addr().String())
 			_ = trans.CheckPeerTrust("n2", addr) // starts the test
@@ -95,4 +96,14 @@ func TestPeerTrust(t *testing.T) {
 			}
 		})
 	}
+}
+
+// checkMethodNames is an interceptor that expects "/service/method", as those for metrics do.
+func checkMethodNames(t *testing.T) grpc.DialOption {
+	return grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+		if desc.StreamName == "" || method != "/RaftTransport/"+desc.StreamName {
+			t.Errorf("an interceptor has seen the method %q, for the stream %q", method, desc.StreamName)
+		}
+		return next(ctx, desc, conn, method, options...)
+	})
 }

@@ -45,20 +45,20 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	err := t.call(id, target, &resp.RPCHeader, func(c *conn) error {
 		return t.invoke(c, "RequestPreVote", wire.RequestPreVoteRequest.Message(args), wire.RequestPreVoteResponse.Message(resp))
 	})
-	switch {
-	case status.Code(err) == codes.Unimplemented:
+	if status.Code(err) == codes.Unimplemented {
 		return fmt.Errorf("%w: %w", io.EOF, err)
-	case isRefused(err):
+	}
+	return markRefused(err)
+}
+
+// markRefused makes err match syscall.ECONNREFUSED if it says "connection refused". It goes by the
+// text, because gRPC does not wrap the dialer's error.
+func markRefused(err error) error {
+	text := status.Convert(err).Message()
+	if status.Code(err) == codes.Unavailable && strings.Contains(text, "Error while dialing") && dial.SaysRefused(text) {
 		return fmt.Errorf("%w: %w", syscall.ECONNREFUSED, err)
 	}
 	return err
-}
-
-// isRefused reports whether err is "connection refused". It matches text, because gRPC does not
-// wrap the dialer's error.
-func isRefused(err error) bool {
-	text := status.Convert(err).Message()
-	return status.Code(err) == codes.Unavailable && strings.Contains(text, "Error while dialing") && dial.SaysRefused(text)
 }
 
 // TimeoutNow tells a peer to start an election at once, and waits for the response.
