@@ -235,7 +235,8 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 		return
 	}
 	p.retrySnapshots(n.now, n.conf(), e.resp)
-	if wasSilent := p.contact.hearHeartbeat(e.heartbeat.round, e.heartbeat.took); wasSilent {
+	wasSilent := p.contact.hearHeartbeat(e.heartbeat.round, e.heartbeat.took)
+	if wasSilent {
 		p.health.answersAgain(n.now, n.conf())
 		p.session.size.Reset()
 		n.telemetry.heartbeatResumed(p)
@@ -259,7 +260,9 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 		n.telemetry.replicatorBroken(p, errTooOld(p.server.ID, e.resp.Version, required))
 	}
 	p.install.hearCapabilities(e.resp.Capabilities, n.forwarder != nil)
-	if since := n.now.Add(-n.conf().HeartbeatTimeout); p.notice.sentAt.Before(since) && !e.mailbox.isConfirmedSince(since) {
+	since := n.now.Add(-n.conf().HeartbeatTimeout)
+	isNoticeOld := p.notice.sentAt.Before(since) && !e.mailbox.isConfirmedSince(since)
+	if wasSilent || isNoticeOld {
 		p.progress.SentCommit = 0 // resend the commit index: the peer forgets it if it restarts
 	}
 	if err := l.checkLastLog(e.heartbeat.match, e.resp.LastLog); err != nil && p.progress.Match >= e.heartbeat.match {
