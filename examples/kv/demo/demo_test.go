@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // tree makes a directory with n small files below src, and one large file outside src.
@@ -67,7 +69,7 @@ func TestDemo(t *testing.T) {
 	if code != 0 {
 		t.Errorf("exit code %d\n%s", code, &out)
 	}
-	for _, want := range []string{"1,001 of 1,001 acknowledged keys", "snapshots installed: 1", "PASSED"} {
+	for _, want := range []string{"1,001 of 1,001 acknowledged keys", "the longest wait of any client", "snapshots installed: 1", "PASSED"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the output does not say %q\n%s", want, &out)
 		}
@@ -273,6 +275,30 @@ func TestReadBackFindsLoss(t *testing.T) {
 			t.Errorf("%q: error %v", name, err)
 		}
 	}
+}
+
+// The longest wait counts a write that was under way at the kill, even if a later one overtakes it.
+func TestWaitAcrossKill(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		l := newLoad(2)
+		endEarlier := l.timeWrite()
+		time.Sleep(time.Hour)
+		endEarlier()
+
+		endSlowest := l.timeWrite()
+		l.killed.Store(time.Now().UnixNano())
+		time.Sleep(time.Second)
+		l.ack(0, nil, time.Now())
+		if _, isKnown := l.waitAcrossKill(); isKnown {
+			t.Error("the longest wait is known while a write is still under way")
+		}
+		defer l.timeWrite()() // a later write does not count
+		time.Sleep(time.Second)
+		endSlowest()
+		if longest, isKnown := l.waitAcrossKill(); longest != 2*time.Second || !isKnown {
+			t.Errorf("got %v, %t; want 2s, true", longest, isKnown)
+		}
+	})
 }
 
 func TestCompareFindsDifference(t *testing.T) {

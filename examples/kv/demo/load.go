@@ -36,6 +36,11 @@ type load struct {
 	// recovery is the time in nanoseconds from the kill to the first success of a write that began
 	// after the kill.
 	recovery atomic.Int64
+
+	// A write is across the kill if it began before that success, and ended after the kill.
+	mu          sync.Mutex
+	early       int           // the number of running writes that began before that success
+	longestWait time.Duration // the duration of the slowest write across the kill
 }
 
 func newLoad(items int) *load {
@@ -60,6 +65,32 @@ func (l *load) ack(i int, content []byte, begun time.Time) {
 	if l.keys.Add(1) == l.half {
 		close(l.halfway)
 	}
+}
+
+// timeWrite is called when a write begins, and its result when the write has ended.
+func (l *load) timeWrite() (end func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.recovery.Load() != 0 {
+		return func() {}
+	}
+	l.early++
+	begun := time.Now()
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.early--
+		if l.killed.Load() != 0 {
+			l.longestWait = max(l.longestWait, time.Since(begun))
+		}
+	}
+}
+
+// waitAcrossKill returns the duration of the slowest write across the kill, once all have ended.
+func (l *load) waitAcrossKill() (longest time.Duration, isKnown bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.longestWait, l.recovery.Load() != 0 && l.early == 0
 }
 
 func (d *demo) loadAndKill(ctx context.Context) error {
@@ -106,6 +137,7 @@ func (d *demo) putItem(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
+	defer d.load.timeWrite()()
 	begun := time.Now()
 	if err := d.client.put(ctx, i, d.items[i].key, content); err != nil {
 		return fmt.Errorf("writing %s: %w", d.items[i].key, err)
@@ -148,7 +180,7 @@ func (d *demo) progress(ctx context.Context, begin time.Time) {
 }
 
 // killHalfway kills the leader when half of the keys are written, and reports how long the other
-// nodes take to elect a leader and to acknowledge a write.
+// nodes take to elect a leader and to acknowledge a write, and how long the slowest client waits.
 func (d *demo) killHalfway(ctx context.Context) error {
 	select {
 	case <-d.load.halfway:
@@ -174,10 +206,16 @@ func (d *demo) killHalfway(ctx context.Context) error {
 		return fmt.Errorf("the term did not increase: the new leader %s has term %d, and the killed leader %s had term %d", next.id, nst.Term, leader.id, st.Term)
 	}
 	d.out.line("%s is the leader in term %d, %s after the kill", next.id, nst.Term, seconds(time.Since(killed)))
-	if err := poll(ctx, "the first write after the kill", func() bool { return d.load.recovery.Load() != 0 }); err != nil {
+	var longest time.Duration
+	err = poll(ctx, "the writes across the kill", func() (isKnown bool) {
+		longest, isKnown = d.load.waitAcrossKill()
+		return isKnown
+	})
+	if err != nil {
 		return err
 	}
-	d.out.line("first write acknowledged %s after the kill", seconds(time.Duration(d.load.recovery.Load())))
+	d.out.line("first write acknowledged %s after the kill; the longest wait of any client across the kill was %s",
+		seconds(time.Duration(d.load.recovery.Load())), seconds(longest))
 	return nil
 }
 
