@@ -18,7 +18,7 @@ var overSimnet distant.Connect = func(t *testing.T, port *simnet.Port) raft.Tran
 	dial := func(_ context.Context, addr string) (net.Conn, error) {
 		return port.Dial(raft.ServerAddress(addr), 10*time.Second)
 	}
-	trans, server := newTransport(port, grpc.WithContextDialer(dial)), grpc.NewServer()
+	trans, server := newTransport(port, grpc.WithContextDialer(dial), checkMethodNames(t)), grpc.NewServer()
 	trans.Register(server)
 	go server.Serve(port)
 	t.Cleanup(server.Stop)
@@ -33,10 +33,18 @@ func TestForwardRetries(t *testing.T) { overSimnet.CheckForwardRetries(t) }
 
 func TestSlowDials(t *testing.T) { overSimnet.CheckSlowDials(t) }
 
+var onMachines = distant.NewRaft(func(t *testing.T, m *distant.Machine) raft.Transport { return overSimnet(t, m.Port) })
+
 // This is a further row of the table in testing/regions.
 func TestHealthy(t *testing.T) {
 	need.Slow(t)
 	race.Skip(t)
-	setup := distant.NewRaft(func(t *testing.T, m *distant.Machine) raft.Transport { return overSimnet(t, m.Port) })
-	distant.Healthy{RoundTrip: 300 * time.Millisecond, Timeouts: 1, Rate: 1}.Check(t, setup)
+	distant.Healthy{RoundTrip: 300 * time.Millisecond, Timeouts: 1, Rate: 1}.Check(t, onMachines)
+}
+
+// This is a further row of TestPauses in testing/regions.
+func TestPauseAfterAKill(t *testing.T) {
+	for _, sync := range []time.Duration{time.Millisecond, 10 * time.Millisecond} {
+		distant.Routine{Setup: onMachines, Sync: sync, Call: distant.Propose}.Check(t, distant.Kill, 8*sync+40*time.Millisecond, true)
+	}
 }

@@ -1,5 +1,6 @@
 // Package regions_test checks that a healthy cluster works, although its servers are far apart, its
-// dials are slow, or it is busy. testing/README.md describes the table.
+// dials are slow, or it is busy, and that routine events cause only short pauses. testing/README.md
+// describes the tables.
 package regions_test
 
 import (
@@ -124,14 +125,18 @@ func connect(_ *testing.T, m *distant.Machine) raft.Transport {
 	return newTransport(m.Port, m.TLS, m.Config.Logger)
 }
 
-func openNode(t *testing.T, m *distant.Machine) (*raft.Raft, func(context.Context) error, error) {
+func nodeConfig(t *testing.T, m *distant.Machine) raftnode.Config {
 	join := distant.Founders
 	if !slices.Contains(join, m.ID) {
 		join = append(slices.Clone(join), m.ID)
 	}
-	node, err := raftnode.Open(raftnode.Config{
+	return raftnode.Config{
 		ID: m.ID, Join: join, Raft: m.Config, Transport: connect(t, m), Store: raftnode.Store{Log: m.Store, Snapshots: m.Snapshots},
-	}, new(rafttest.MockFSM))
+	}
+}
+
+func openNode(t *testing.T, m *distant.Machine) (*raft.Raft, func(context.Context) error, error) {
+	node, err := raftnode.Open(nodeConfig(t, m), new(rafttest.MockFSM))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -33,6 +33,7 @@ type Healthy struct {
 	RoundTrip time.Duration
 	Lookup    time.Duration // what a dial takes beyond its round trip
 	Timeouts  time.Duration // the factor by which the default timeouts are raised
+	Sync      time.Duration // the duration of a sync
 	TLS       bool
 	Rate      int // the writes a second on each server, and as many reads
 }
@@ -50,7 +51,7 @@ type Machine struct {
 	Config *raft.Config
 	Logger *slog.Logger
 
-	Store     *raft.InmemStore
+	Store     *SyncedStore
 	Snapshots raft.SnapshotStore
 	Files     *simdisk.Sparse
 
@@ -79,7 +80,7 @@ func NewRaft(connect func(*testing.T, *Machine) raft.Transport) Setup {
 	}}
 }
 
-// life is one run of Check.
+// life is one run of a history.
 type life struct {
 	Healthy
 	t        *testing.T
@@ -91,6 +92,21 @@ type life struct {
 
 // Check founds a cluster, adds a server, transfers the leadership, and restarts all servers in turn.
 func (h Healthy) Check(t *testing.T, setup Setup) {
+	h.run(t, setup, func(l *life) {
+		go l.load()
+		l.found()
+		l.judge("the founding")
+		l.add()
+		l.judge("the addition")
+		l.transfer()
+		l.judge("the transfer")
+		l.restartAll()
+		l.judge("the restarts")
+	})
+}
+
+// run plays a history in virtual time, on machines that are not started yet.
+func (h Healthy) run(t *testing.T, setup Setup, history func(*life)) {
 	Place{RoundTrip: h.RoundTrip}.Run(t, func(t *testing.T, network *simnet.Network) {
 		l := &life{Healthy: h, t: t, setup: setup, network: network}
 		network.SetLookup(h.Lookup)
@@ -102,15 +118,7 @@ func (h Healthy) Check(t *testing.T, setup Setup) {
 			l.machines = append(l.machines, m)
 			defer l.stop(m)
 		}
-		go l.load()
-		l.found()
-		l.judge("the founding")
-		l.add()
-		l.judge("the addition")
-		l.transfer()
-		l.judge("the transfer")
-		l.restartAll()
-		l.judge("the restarts")
+		history(l)
 	})
 }
 
@@ -124,8 +132,10 @@ func (l *life) must(err error) {
 func (l *life) newMachine(id string, authority *certs.Authority) *Machine {
 	m := &Machine{
 		ID: id, Config: raft.DefaultConfig(), Logger: slog.New(slog.NewTextHandler(l, nil)).With("on", id),
-		Store: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore(), Files: simdisk.NewSparse(1 << 40),
+		Store: &SyncedStore{raft.NewInmemStore(), l.Sync}, Snapshots: raft.NewInmemSnapshotStore(), Files: simdisk.NewSparse(1 << 40),
 	}
+	syncLog := simdisk.DelayLog(m.Store.sync)
+	m.Files.BeforeSync = func(name string, _ int) { _ = syncLog(name) } // never fails
 	m.Config.LocalID, m.Config.Logger = raft.ServerID(id), raft.SlogLogger(m.Logger)
 	m.Config.HeartbeatTimeout *= l.Timeouts
 	m.Config.ElectionTimeout *= l.Timeouts
