@@ -2,6 +2,7 @@ package raftgrpc_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"testing"
 	"time"
@@ -14,11 +15,14 @@ import (
 	"google.golang.org/grpc"
 )
 
-var overSimnet distant.Connect = func(t *testing.T, port *simnet.Port) raft.Transport {
-	dial := func(_ context.Context, addr string) (net.Conn, error) {
+func dialFrom(port *simnet.Port) grpc.DialOption {
+	return grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
 		return port.Dial(raft.ServerAddress(addr), 10*time.Second)
-	}
-	trans, server := newTransport(port, grpc.WithContextDialer(dial), checkMethodNames(t)), grpc.NewServer()
+	})
+}
+
+var overSimnet distant.Connect = func(t *testing.T, port *simnet.Port) raft.Transport {
+	trans, server := newTransport(port, dialFrom(port), checkMethodNames(t)), grpc.NewServer()
 	trans.Register(server)
 	go server.Serve(port)
 	t.Cleanup(server.Stop)
@@ -47,4 +51,22 @@ func TestPauseAfterAKill(t *testing.T) {
 	for _, sync := range []time.Duration{time.Millisecond, 10 * time.Millisecond} {
 		distant.Routine{Setup: onMachines, Sync: sync, Call: distant.Propose}.Check(t, distant.Kill, 8*sync+40*time.Millisecond, true)
 	}
+}
+
+// An interceptor that makes all calls wait for a connection does not delay the news of a failed dial.
+func TestForwardFailsSoonDespiteWaitForReady(t *testing.T) {
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		port := network.Listen("a")
+		wait := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+			return next(ctx, desc, conn, method, append(options, grpc.WaitForReady(true))...)
+		}
+		trans := newTransport(port, dialFrom(port), grpc.WithStreamInterceptor(wait))
+		defer trans.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := trans.Forward(ctx, "b", "b", new(raft.ForwardRequest), new(raft.ForwardResponse))
+		if !errors.Is(err, raft.ErrNoEffect) || ctx.Err() != nil {
+			t.Errorf("got %v, and the context has the error %v", err, ctx.Err())
+		}
+	})
 }
