@@ -63,9 +63,12 @@ type pause struct {
 }
 
 // Check fails the test if the longest pause exceeds limit, or if a call fails although none may. A
-// split vote costs a timeout, so the event gets several attempts to stay within the limit.
+// split vote costs a timeout, so the event gets more than one attempt to stay within the limit.
 func (r Routine) Check(t *testing.T, event Event, limit time.Duration, mayFail bool) {
-	const attempts = 5
+	attempts := 2
+	if limit > time.Second {
+		attempts = 5 // votes are split far more often after a timeout
+	}
 	for range attempts {
 		worst := r.play(t, event)
 		t.Logf("the longest pause is %v", worst.longest.Round(ms))
