@@ -395,20 +395,21 @@ func (d *Stream) fits(n, limit uint64) bool {
 }
 
 // take reads n bytes into a slice of exactly that capacity, and fails if n exceeds limit. The slice
-// starts at firstStep bytes, or at the amount already buffered, and doubles only when it has been
-// filled.
+// starts at firstStep bytes, or at the amount already buffered, and grows only when it has been
+// filled, by as much as a Budget allows.
 func (d *Stream) take(n, limit uint64) []byte {
 	if !d.fits(n, limit) {
 		return nil
 	}
 	var b []byte
-	for size := min(int(n), max(firstStep, d.r.Buffered())); d.Allocate(size - len(b)); size = min(int(n), 2*size) {
+	for size := min(int(n), max(firstStep, d.r.Buffered())); d.Allocate(size - len(b)); {
 		longer := make([]byte, size)
 		d.full(longer[copy(longer, b):])
 		b = longer
 		if size == int(n) {
 			return b
 		}
+		size = int(min(n, MemoryPerByte*uint64(size)))
 	}
 	return nil
 }

@@ -196,6 +196,23 @@ func TestStreamLongBytes(t *testing.T) {
 	}
 }
 
+// A long byte string reaches its size in as few steps as a Budget allows.
+func TestStreamGrowsWithinItsBudget(t *testing.T) {
+	const size = 4 << 20
+	source := bytes.NewReader(AppendBytes(nil, make([]byte, size)))
+	d, _ := newTestStreamFrom(source)
+	var budget Budget
+	steps := 0
+	d.Allocating = func(bytes int) error {
+		steps++
+		budget.Received = source.Size() - int64(source.Len())
+		return budget.Allocate(bytes)
+	}
+	if got := d.Bytes(); len(got) != size || steps != 3 {
+		t.Errorf("got %d bytes in %d steps, want %d in 3: %v", len(got), steps, size, d.Err())
+	}
+}
+
 // Skip handles ten million nested arrays without overflowing the stack.
 func TestStreamSkipsDeepNesting(t *testing.T) {
 	b := append(bytes.Repeat([]byte{0x91}, 10_000_000), 0xc0)
