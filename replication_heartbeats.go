@@ -238,7 +238,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	wasSilent := p.contact.hearHeartbeat(e.heartbeat.round, e.heartbeat.took)
 	if wasSilent {
 		p.health.answersAgain(n.now, n.conf())
-		p.session.size.Reset()
+		p.session.size.EndOutage()
 		n.telemetry.heartbeatResumed(p)
 	}
 	if p.progress.State != progress.Installing {

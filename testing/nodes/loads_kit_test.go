@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
-// This file has the clusters, transports and clients for loads_test.go.
+// This file has the clusters, transports and clients for loads_test.go and request_size_test.go.
 
 // A pipeKind says what a transport returns when it is asked for a pipeline.
 type pipeKind string
@@ -41,6 +42,7 @@ type site struct {
 
 	// These limits don't apply to ownPipe.
 	maxMessage int           // unless 0, a larger request is refused
+	maxEntries int           // unless 0, a request with more entries is refused
 	timeout    time.Duration // unless 0, a single call fails if the line needs longer for it
 	isSerial   bool          // the single calls to a server take turns
 }
@@ -53,9 +55,10 @@ type siteRun struct {
 	leader  *raft.Raft
 
 	rate     atomic.Int64 // the line's current bytes a second
-	refused  atomic.Int64 // the requests that have exceeded maxMessage
+	refused  atomic.Int64 // the requests that have exceeded maxMessage or maxEntries
 	oversize atomic.Int64 // the requests that have arrived although isOversize holds
 	toLose   atomic.Int64 // so many of the next single calls with entries hang for a minute
+	toReset  atomic.Int64 // so many of the next single calls with over 64 entries fail at once
 }
 
 // run runs a history in virtual time. It also checks that no request is oversize.
@@ -186,7 +189,7 @@ func (r *siteRun) leaderTransport() raft.Transport {
 func (r *siteRun) checkSize(req *raft.AppendEntriesRequest) error {
 	const entryHeader = 30
 	size := commandBytes(req) + entryHeader*len(req.Entries)
-	if r.maxMessage == 0 || size <= r.maxMessage {
+	if size <= cmp.Or(r.maxMessage, size) && len(req.Entries) <= cmp.Or(r.maxEntries, len(req.Entries)) {
 		return nil
 	}
 	r.refused.Add(1)
@@ -209,6 +212,9 @@ func (s siteTransport) AppendEntries(
 	if len(req.Entries) > 0 && r.toLose.Add(-1) >= 0 {
 		time.Sleep(time.Minute)
 		return os.ErrDeadlineExceeded
+	}
+	if len(req.Entries) > 64 && r.toReset.Add(-1) >= 0 {
+		return syscall.ECONNRESET
 	}
 	if err := r.checkSize(req); err != nil {
 		return err
@@ -312,6 +318,17 @@ func (r *siteRun) write(load writeLoad) (got loadFigures) {
 	got.rate = float64(len(took)) / time.Since(began).Seconds()
 	r.t.Logf("%.1f writes a second, median %v, longest pause %v", got.rate, got.median, got.pause)
 	return got
+}
+
+// burst queues n commands at once, and returns how long they take.
+func (r *siteRun) burst(n, size int) time.Duration {
+	began := time.Now()
+	var last raft.Future
+	for range n {
+		last = r.leader.Apply(make([]byte, size), 0)
+	}
+	r.must(last.Error())
+	return time.Since(began)
 }
 
 // addNewcomer returns how long a new server takes to catch up, or a minute.

@@ -1,25 +1,14 @@
 package progress
 
-import (
-	"cmp"
-	"time"
-)
+import "time"
 
-// This file chooses how many requests may be in flight to a follower, and how large each may be.
+// This file chooses how many requests may be in flight to a follower.
 
 const (
-	// RequestBytes limits the entries of a request; only the last may go beyond it. Larger requests
-	// would run into the limits of transports and proxies, and time out on a line that turns slow.
-	RequestBytes = 1 << 20
-
 	// Requests in flight count as large if they have more than largeBytes on average. More of them
 	// may follow until bulkBytes are in flight.
 	largeBytes = RequestBytes / 4
 	bulkBytes  = 8 << 20
-
-	// Failures shrink requests to no less than leastBytes, for smallRequests successful ones.
-	leastBytes    = 16 << 10
-	smallRequests = 32
 )
 
 // Flow is the state of the requests to one follower, as far as it decides on the window.
@@ -64,36 +53,3 @@ func (f *Flow) wantsMoreBulk() bool {
 	areLarge := f.Bytes > f.Requests*largeBytes
 	return areLarge && f.Bytes < bulkBytes && !f.IsShared
 }
-
-// Size is the limit on the next request to a follower. It shrinks after failures in a row, because
-// a transport may limit the size or the duration of a call, and its errors don't say so. The zero
-// value allows RequestBytes.
-type Size struct {
-	hasFailed bool // the last request has failed
-	reduced   int  // the limit; 0 for RequestBytes
-	left      int  // how many requests must succeed before the full size is tried again
-}
-
-// Limit returns how many bytes of entries the next request may have.
-func (s *Size) Limit() int { return cmp.Or(s.reduced, RequestBytes) }
-
-// Failed records the failure of a request with the given size.
-func (s *Size) Failed(bytes int) {
-	if s.hasFailed && bytes > leastBytes {
-		s.reduced = max(min(bytes, s.Limit())/2, leastBytes)
-		s.left = smallRequests
-	}
-	s.hasFailed = true
-}
-
-// Succeeded records that the follower has accepted a request.
-func (s *Size) Succeeded() {
-	s.hasFailed = false
-	s.left--
-	if s.left <= 0 {
-		s.Reset()
-	}
-}
-
-// Reset allows the full size again, as when an outage has explained the failures.
-func (s *Size) Reset() { *s = Size{} }

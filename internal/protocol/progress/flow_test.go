@@ -43,37 +43,3 @@ func TestWindow(t *testing.T) {
 		}
 	}
 }
-
-func TestSize(t *testing.T) {
-	var s Size
-	fail := func(bytes int) func() { return func() { s.Failed(bytes) } }
-	succeed := func(times int) func() {
-		return func() {
-			for range times {
-				s.Succeeded()
-			}
-		}
-	}
-	for _, tt := range []struct {
-		what  string
-		do    func()
-		limit int
-	}{
-		{"one failure", fail(mib), mib},
-		{"a success", succeed(1), mib},
-		{"another single failure", fail(mib), mib},
-		{"a small request fails too", fail(kib), mib},
-		{"a large request fails too", fail(800 * kib), 400 * kib},
-		{"an entry above the limit fails", fail(4 * mib), 200 * kib},
-		{"small requests succeed for a while", succeed(smallRequests - 1), 200 * kib},
-		{"the full size is tried again", succeed(1), mib},
-		{"a first failure", fail(20 * kib), mib},
-		{"the least size", fail(20 * kib), leastBytes},
-		{"an outage ends", s.Reset, mib},
-	} {
-		tt.do()
-		if got := s.Limit(); got != tt.limit {
-			t.Errorf("%s: the limit is %d, want %d", tt.what, got, tt.limit)
-		}
-	}
-}
