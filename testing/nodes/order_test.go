@@ -177,6 +177,7 @@ func TestTransferWithALastBatchTimesOut(t *testing.T) {
 		{"a small batch", 0, 8, time.Second},
 		{"a large batch", 0, 128 << 10, 3 * time.Second},
 		{"the target is down", time.Second, 128 << 10, time.Second},
+		{"a heartbeat is overdue", 300 * time.Millisecond, 128 << 10, time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bubble(t, options{sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -206,4 +207,84 @@ func TestLastBatchReachesATargetBehindAThinLine(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// Under steady writes, a distant target always lacks committed entries. It still gets the time for
+// the last batch, with a pipeline or without.
+func TestLastBatchReachesADistantTarget(t *testing.T) {
+	for _, inFlight := range []int{0, 1} {
+		connect := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport { return tcpAt(port, inFlight) })
+		distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+			leader, _ := connect.Start(t, network, 5*time.Millisecond)
+			network.SetDetour("a", "b", 40*time.Millisecond)
+			network.SetRate("a", "b", 200_000)
+			for range 50 {
+				time.Sleep(20 * time.Millisecond)
+				leader.Apply(nil, 0)
+			}
+			distant.Queue(leader, 240, 1000)
+			if err := leader.LeadershipTransferToServer("b", "b").Error(); err != nil {
+				t.Errorf("with MaxRPCsInFlight %d: %v", inFlight, err)
+			}
+		})
+	}
+}
+
+// A target that answers heartbeats, but owes an acknowledgement, gets no time for the last batch.
+func TestLastBatchDoesNotWaitForAHungDisk(t *testing.T) {
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		servers := plainTCP.Cluster(t, network, 5*time.Millisecond)
+		leader := servers[0].Raft
+		servers[1].Disk.Flush.Store(int64(20 * time.Second))
+		leader.Apply(nil, 0)
+		time.Sleep(150 * time.Millisecond)
+		distant.Queue(leader, 240, 1000)
+		began := time.Now()
+		if err := leader.LeadershipTransferToServer("b", "b").Error(); err == nil || time.Since(began) > time.Second {
+			t.Errorf("the transfer returns %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+// The process of the chosen successor ends as a transfer with a large last batch begins. The other
+// follower takes its place if it is fit and the caller has named nobody. Otherwise the transfer
+// fails after about an ElectionTimeout.
+func TestTransferToAServerThatHasJustEnded(t *testing.T) {
+	for _, tt := range []struct {
+		name                      string
+		isNamed, isBehind, avoids bool
+	}{
+		{name: "the other is fit"},
+		{name: "the target was named", isNamed: true},
+		{name: "the other is behind", isBehind: true},
+		{name: "the other avoids the leadership", avoids: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			bubble(t, options{sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				chosen, other := followers[0], followers[1]
+				other.conf.AvoidLeadership = tt.avoids
+				other.restart()
+				c.converge()
+				time.Sleep(time.Second)
+				if tt.isBehind {
+					other.disk.gate.Hold()
+					defer other.disk.gate.Release()
+				}
+				chosen.stop()
+				lead.queue("a", string(make([]byte, 200<<10)))
+				transfer, began := lead.LeadershipTransfer, time.Now()
+				if tt.isNamed {
+					transfer = func() raft.Future { return lead.LeadershipTransferToServer(chosen.id, chosen.addr) }
+				}
+				err, succeeds := outcome(transfer()), !tt.isNamed && !tt.isBehind && !tt.avoids
+				if took := time.Since(began); (err == nil) != succeeds || took > 1200*time.Millisecond {
+					t.Errorf("the transfer returns %v after %v", err, took)
+				}
+				if leads := other.State() == raft.Leader; leads != succeeds {
+					t.Errorf("the other follower is a %v", other.State())
+				}
+			})
+		})
+	}
 }

@@ -126,7 +126,7 @@ func (c *conn) expect(data []byte) {
 		leaves = leaves.Add(max(c.freeAt.Sub(leaves), 0) + time.Duration(len(data))*time.Second/time.Duration(n.connRate))
 		c.freeAt = leaves
 	}
-	if c.incoming = append(c.incoming, packet{data, leaves.Add(n.latency)}); len(c.incoming) == 1 {
+	if c.incoming = append(c.incoming, packet{data, leaves.Add(n.latency + c.in.detour)}); len(c.incoming) == 1 {
 		c.setAlarm()
 	}
 }

@@ -33,9 +33,10 @@ type Network struct {
 
 // path is one direction between two addresses.
 type path struct {
-	cuts   int       // how many calls of Cut currently block this direction
-	rate   int       // bytes a second; 0 is unlimited
-	freeAt time.Time // the time at which all bytes written so far will have been sent at that rate
+	cuts   int           // how many calls of Cut currently block this direction
+	rate   int           // bytes a second; 0 is unlimited
+	detour time.Duration // what bytes take beyond the network's latency
+	freeAt time.Time     // the time at which all bytes written so far will have been sent at that rate
 }
 
 // New returns a network without faults.
@@ -94,6 +95,13 @@ func (n *Network) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = d
+}
+
+// SetDetour makes later writes between two addresses take d longer, in both directions.
+func (n *Network) SetDetour(a, b string, d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.path(a, b).detour, n.path(b, a).detour = d, d
 }
 
 // SetLookup makes later dials take d longer, as a slow name server does.
