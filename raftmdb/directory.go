@@ -228,9 +228,9 @@ func flush(name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// probeSpace returns an error if the disk is nearly full or data.mdb may not grow. It probes with a
-// temporary file.
-func (d *directory) probeSpace() error {
+// probeSpace returns an error if data.mdb could not grow by size bytes. It probes with a temporary
+// file.
+func (d *directory) probeSpace(size int) error {
 	info, err := d.file.Stat()
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func (d *directory) probeSpace() error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(make([]byte, reserveSize), info.Size())
+	_, err = f.WriteAt(make([]byte, size), info.Size())
 	var number syscall.Errno
 	if errors.As(err, &number) {
 		err = number // keep only the errno: the name of the temporary file would mislead

@@ -108,6 +108,10 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
+// leftByShortWrite exceeds the space that a full disk may have left after a short write. A file
+// system may refuse each piece of a write as a whole, and those of ext4 have up to 2 MiB.
+const leftByShortWrite = 4 << 20
+
 // judge classifies err, the error of a failed write, as a broken disk or a full disk, and wraps it
 // accordingly. number is err's errno. LMDB does not say whether a write or an fsync failed. To find
 // out, judge syncs its own descriptor of the file. That works because the kernel reports a failed
@@ -118,7 +122,11 @@ func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	}
 	if number == syscall.EIO && !errors.Is(err, errPanic) {
 		// LMDB also reports EIO for a short write on a full disk.
-		room := s.dir.probeSpace()
+		size := reserveSize
+		if errors.Is(err, errShortWrite) {
+			size = leftByShortWrite
+		}
+		room := s.dir.probeSpace(size)
 		if isFull(room) {
 			return room
 		}
