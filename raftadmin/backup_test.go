@@ -246,6 +246,30 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	fails("./to/b.snap @n1", "would fill the disk")
 }
 
+// A backup replaces neither a symbolic link nor its target. It may go into a linked directory, and
+// a restore reads through a link.
+func TestBackupRefusesALink(t *testing.T) {
+	s := newClusterSite(t, 1, func(*raftnode.Config) {})
+	s.put(largeCommand())
+	s.write("older.snap", []byte("older"))
+	for link, target := range map[string]string{"latest.snap": "older.snap", "dangling.snap": "missing.snap", "linked": t.TempDir(), "new.snap": "linked/b.snap"} {
+		if err := os.Symlink(target, filepath.Join(s.dir, link)); err != nil {
+			need.Missing(t, "symlinks", err)
+		}
+	}
+	for _, link := range []string{"latest.snap", "dangling.snap"} {
+		s.await("backup ./"+link+" @n1", 2, "no backup was written", "is a symbolic link", "name a new file")
+		if _, err := os.Readlink(filepath.Join(s.dir, link)); err != nil {
+			t.Errorf("%s is no longer a link: %v", link, err)
+		}
+	}
+	if content, _ := os.ReadFile(filepath.Join(s.dir, "older.snap")); string(content) != "older" {
+		t.Errorf("the link's target has become %.20q", content)
+	}
+	s.await("backup ./linked/b.snap @n1", 0, "is a whole backup")
+	s.await("restore -yes ./new.snap @n1", 0)
+}
+
 // The Raft port refuses every backup or restore request unless the server requires TLS
 // certificates. The test sends the requests directly, because raftctl itself would refuse to send
 // them without TLS.
