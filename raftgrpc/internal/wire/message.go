@@ -8,6 +8,7 @@ package wire
 
 import (
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/runtime/protoiface"
@@ -56,6 +57,19 @@ func (m *Message[T]) Reset() {
 	var zero T
 	*m.Body = zero
 }
+
+// ProtoMessage makes m a message of protobuf's first Go API too, like a generated one.
+func (m *Message[T]) ProtoMessage() {}
+
+// String returns the message in protobuf's text format.
+func (m *Message[T]) String() string { return prototext.Format(m.generated().Interface()) }
+
+// Marshal encodes the message. Codecs of the first API that know no ProtoReflect, such as that of
+// gogo/protobuf, would otherwise look for tagged fields, and find none.
+func (m *Message[T]) Marshal() ([]byte, error) { return proto.Marshal(m) }
+
+// Unmarshal decodes the message, for the same codecs as Marshal.
+func (m *Message[T]) Unmarshal(b []byte) error { return proto.Unmarshal(b, m) }
 
 // ProtoReflect returns the protobuf reflection view of the message, for the codec and for
 // interceptors, which may read the message but not change it.
