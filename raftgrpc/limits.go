@@ -1,12 +1,16 @@
 package raftgrpc
 
 import (
+	"fmt"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/dial"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -44,19 +48,48 @@ func (l *messageLimits) of(server raft.ServerAddress) int {
 // refusal matches gRPC's error for a message that is too large, before or after decompression.
 var refusal = regexp.MustCompile(`larger than max \(?(?:\d+ vs\. )?(\d+)`)
 
+// limitIn returns the limit that err names, if err says that a message is too large.
+func limitIn(err error) (limit int, ok bool) {
+	if status.Code(err) != codes.ResourceExhausted {
+		return 0, false
+	}
+	named := refusal.FindStringSubmatch(status.Convert(err).Message())
+	if named == nil {
+		return 0, false
+	}
+	limit, err = strconv.Atoi(named[1])
+	return max(limit, minMessage), err == nil
+}
+
+// A reply is what has come back from a failed call, besides its error.
+type reply struct{ header, trailer metadata.MD }
+
+// judge looks at the error of a call whose messages had at most sent bytes. gRPC has the same words
+// for a request that is too large and for such an answer, but only the first proves that the
+// request was not handled. judge reports whether there is that proof, and learns the limit. If the
+// answer was too large, the returned error matches [dial.ErrAnswerRefused].
+func (l *messageLimits) judge(server raft.ServerAddress, sent int, got reply, err error) (isUnhandled bool, _ error) {
+	limit, ok := limitIn(err)
+	if !ok {
+		return false, err
+	}
+	// An answer that the client refuses has come after a header, and a server's refusal to send one
+	// comes in a trailer.
+	isSenderRefusing := strings.Contains(status.Convert(err).Message(), "trying to send")
+	isUnhandled = len(got.header) == 0 && !(isSenderRefusing && len(got.trailer) > 0)
+	if !isUnhandled && sent <= limit {
+		return false, fmt.Errorf("%w: raise grpc.MaxSendMsgSize on the server, or grpc.MaxCallRecvMsgSize on the client: %w", dial.ErrAnswerRefused, err)
+	}
+	l.learn(server, err)
+	return isUnhandled, err
+}
+
 // learn remembers a server's message size limit if err is a "message too large" error that names
 // it. It returns true if the limit is lower than previously known, so that resending in smaller
 // messages can succeed.
 func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
-	if status.Code(err) != codes.ResourceExhausted {
-		return false
-	}
-	named := refusal.FindStringSubmatch(status.Convert(err).Message())
-	if named == nil {
-		return false
-	}
-	limit, err := strconv.Atoi(named[1])
-	if limit = max(limit, minMessage); err != nil || limit >= l.of(server) {
+	limit, ok := limitIn(err)
+	if !ok || limit >= l.of(server) {
 		return false
 	}
 	l.mu.Lock()

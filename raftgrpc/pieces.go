@@ -118,7 +118,7 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 	return err
 }
 
-// exchangeInPieces sends a request in pieces. If the server reports a lower message size limit, the
+// exchangeInPieces sends a request in pieces. If the server refuses a piece for its size, the
 // request is sent once more in smaller pieces. exchangeInPieces waits for the response until ctx is
 // done or timeout expires; 0 means no timeout. The error has the code Unimplemented if the server
 // lacks the method.
@@ -127,22 +127,26 @@ func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.
 	if err != nil {
 		return err
 	}
-	exchange := func() error {
+	exchange := func() (isUnhandled bool, _ error) {
 		s, err := t.openStream(c, method)
 		if err != nil {
-			return err
+			return false, err
 		}
 		defer s.end(nil)
 		defer context.AfterFunc(ctx, func() { s.end(ctx.Err()) })()
 		piece := t.limits.piece(c.addr, pieceSize)
-		if err := s.sendPieces(wire.RequestPiece, piece, bytes.NewReader(whole), int64(len(whole))); err != nil {
-			return err
+		if err = s.sendPieces(wire.RequestPiece, piece, bytes.NewReader(whole), int64(len(whole))); err == nil {
+			err = s.receive(answer, timeout)
 		}
-		return s.receive(answer, timeout)
+		if _, isTooLarge := limitIn(err); !isTooLarge {
+			return false, err
+		}
+		header, _ := s.Header() // a failed call may have none
+		return t.limits.judge(c.addr, min(len(piece), len(whole))+maxPieceOverhead, reply{header, s.Trailer()}, err)
 	}
-	err = exchange()
-	if t.limits.learn(c.addr, err) {
-		err = exchange()
+	isUnhandled, err := exchange()
+	if isUnhandled {
+		_, err = exchange()
 	}
 	return err
 }
