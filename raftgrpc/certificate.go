@@ -18,8 +18,14 @@ import (
 // advises against restarting a server whose certificate would keep it from reconnecting, or that
 // its peers would refuse.
 //
-// Only Config, Skipped and the file names of source are used, so the result of
-// raftnode.TLSFiles can be passed. The option does not enable TLS on any connection.
+// The Config of source must return the certificate and the CAs that gRPC would use for a new
+// connection. Pass the result of raftnode.TLSFiles only if the credentials read it for each
+// connection, as in the example. Credentials that were made once keep their first certificate: a
+// renewal of the files would end the warning, and that certificate would still expire. With such
+// credentials, let Config return their tls.Config, and restart the server after a renewal.
+//
+// Only Config, Skipped and the file names of source are used. The option does not enable TLS on any
+// connection.
 func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 	return option{set: func(s *settings) { s.watched = source }}
 }

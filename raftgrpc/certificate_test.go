@@ -4,14 +4,20 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/distant"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftgrpc"
+	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -105,5 +111,56 @@ func checkMethodNames(t *testing.T) grpc.DialOption {
 			t.Errorf("an interceptor has seen the method %q, for the stream %q", method, desc.StreamName)
 		}
 		return next(ctx, desc, conn, method, options...)
+	})
+}
+
+// With the credentials of the example, a cluster gets new certificates from a new CA without a
+// restart. The warning ends, and new connections work after the old certificates have expired.
+func TestExampleCredentialsOutliveARenewal(t *testing.T) {
+	dir := t.TempDir()
+	issue := func(t *testing.T, life time.Duration) {
+		authority, err := certs.NewAuthority("cluster")
+		must(t, err)
+		trusted, _, err := authority.PEM()
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(dir, "ca.crt"), trusted, 0o600))
+		for _, id := range distant.Founders {
+			issued, err := authority.IssueUntil(time.Now().Add(life), id)
+			must(t, err)
+			cert, key, err := certs.PEM(issued)
+			must(t, err)
+			must(t, os.WriteFile(filepath.Join(dir, id+".pem"), append(cert, key...), 0o600))
+		}
+	}
+	var ports []*simnet.Port
+	connect := distant.Connect(func(t *testing.T, port *simnet.Port) raft.Transport {
+		ports = append(ports, port)
+		files := raftnode.TLSFiles(filepath.Join(dir, port.Addr().String()+".pem"), filepath.Join(dir, "ca.crt"))
+		creds := newFileCredentials(files)
+		trans := newTransport(port, dialFrom(port), grpc.WithTransportCredentials(creds), raftgrpc.WithTLSServerIDs(nil), raftgrpc.WithCertificateWatch(files))
+		serve(t, port, trans, grpc.Creds(creds))
+		return trans
+	})
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		issue(t, time.Minute)
+		servers := connect.Cluster(t, network, time.Millisecond)
+		time.Sleep(50 * time.Second)
+		if servers[0].Status().Certificate.Warning == "" {
+			t.Fatal("there is no warning shortly before the expiry")
+		}
+		synctest.Wait() // no handshake reads the files while they are written
+		issue(t, 365*24*time.Hour)
+		time.Sleep(20 * time.Second)
+		for _, port := range ports {
+			port.Disconnect()
+		}
+		for _, s := range servers {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			_, err := s.ReadIndex(ctx)
+			cancel()
+			if c := s.Status().Certificate; err != nil || c.Warning != "" || c.Error != "" {
+				t.Errorf("a read returns %v, and the certificate is %+v", err, c)
+			}
+		}
 	})
 }
