@@ -30,8 +30,9 @@ import (
 // in virtual time. They call newFSM inside a [testing/synctest] bubble.
 //
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
-// text. States are compared by the bytes of their snapshots; use [FSMState] if the FSM can encode
-// one state in several ways.
+// text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a
+// common mistake, can pass. To catch that, or if the FSM can encode one state in several ways, pass
+// [FSMState]. [Simulate] needs [SimulateOptions].Read for it.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
