@@ -1,7 +1,9 @@
 package nodes
 
 import (
+	"context"
 	"io"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,6 +11,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/distant"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
+
+// impatientTCP has a timeout of one second.
+var impatientTCP distant.Connect = func(_ *testing.T, port *simnet.Port) raft.Transport {
+	return raft.NewNetworkTransport(port, 3, time.Second, io.Discard)
+}
 
 // A reset of each follower's connection, as at a restart, does not slow the next burst.
 func TestRequestsKeepTheirSizeAfterAReset(t *testing.T) {
@@ -70,19 +77,63 @@ func TestRequestsPassLimits(t *testing.T) {
 // The followers' syncs outlast the transport's timeout. The waiting commands go on sharing syncs.
 func TestRequestsKeepTheirSizeBesideSlowDisks(t *testing.T) {
 	const sync = 2500 * time.Millisecond
-	impatient := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport {
-		return raft.NewNetworkTransport(port, 3, time.Second, io.Discard)
-	})
 	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
-		servers := impatient.Cluster(t, network, 2*time.Millisecond)
+		servers := impatientTCP.Cluster(t, network, 2*time.Millisecond)
 		for _, s := range servers[1:] {
 			s.Disk.Flush.Store(int64(sync))
 		}
 		write := func(r *raft.Raft) error { return r.Apply(make([]byte, 16<<10), 0).Error() }
-		for i, took := range distant.Arrive(t, servers[0].Raft, write, 8, 200) {
-			if took > 4*sync {
-				t.Fatalf("write %d takes %v, want at most four syncs", i, took)
+		slowest := slices.Max(distant.Arrive(t, servers[0].Raft, write, 8, 200))
+		if slowest > 4*sync {
+			t.Errorf("the slowest write takes %v, want at most four syncs", slowest)
+		}
+	})
+}
+
+// A follower gets a large request, but its answer is lost. The link is then too slow to repeat the
+// request within the transport's timeout. The follower catches up all the same.
+func TestRequestsShrinkAlthoughAnEarlierCopyHasArrived(t *testing.T) {
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		servers := plainTCP.Cluster(t, network, 2*time.Millisecond)
+		leader, follower := servers[0], servers[1]
+		time.Sleep(time.Second)
+		follower.Disk.Flush.Store(int64(300 * time.Millisecond))
+		var last raft.Future
+		for range 100 {
+			last = leader.Apply(make([]byte, 16<<10), 0)
+		}
+		if err := last.Error(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Millisecond)
+		network.Forget()
+		network.SetConnRate(88e3)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		if err := follower.WaitApplied(ctx, leader.LastIndex()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Requests that time out on a slow link still arrive, a little later. They must shrink nevertheless.
+func TestRequestsShrinkAlthoughTheyArriveLate(t *testing.T) {
+	const rate, backlog = 800e3, 400 * 16 << 10
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		leader, follower := impatientTCP.Start(t, network, 2*time.Millisecond)
+		mend := network.Cut("a", "b")
+		for _, f := range distant.Queue(leader, 400, 16<<10) {
+			if err := f.Error(); err != nil {
+				t.Fatal(err)
 			}
+		}
+		network.Forget()
+		network.SetConnRate(rate)
+		mend()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*backlog*time.Second/rate)
+		defer cancel()
+		if err := follower.WaitApplied(ctx, leader.LastIndex()); err != nil {
+			t.Errorf("the follower needs over twice as long as the link: %v", err)
 		}
 	})
 }

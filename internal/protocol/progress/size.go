@@ -5,9 +5,13 @@ import "cmp"
 // This file chooses how large a request to a follower may be.
 //
 // A transport may limit the bytes, the entries or the duration of a call, and its errors don't say
-// so. Each failure therefore halves the requests, until they pass. Two kinds of failure don't: a
-// first one that comes promptly, which is most often a reset, and one whose entries have arrived.
-// After smallRequests successes the full size is tried again.
+// so. Repeated failures therefore halve the requests until they pass, and after smallRequests
+// successes the full size is tried again. A single failure is most often a reset, and changes
+// nothing, unless it has cost a timeout and there are many entries to halve.
+//
+// If the entries have arrived, they probably wait for the follower's disk. The leader counts no such
+// failure while the follower says so. Otherwise the requests shrink, because the link may have
+// turned slow since, but only until the next success.
 
 const (
 	// RequestBytes limits the entries of a request; only the last may go beyond it. Larger requests
@@ -24,8 +28,8 @@ type Request struct{ Entries, Bytes int }
 // A Failure describes a request that has got no answer, or an error.
 type Failure struct {
 	Request
-	Last   uint64 // a follower with this last index has got the entries after all
-	IsLate bool   // the answer was overdue, so a second failure would be costly
+	IsLate     bool // the answer was overdue
+	HasArrived bool // the follower has the entries all the same
 }
 
 // Size is the limit on the requests to a follower. The zero value allows the full size.
@@ -52,24 +56,27 @@ func (s *Size) Failed(f Failure, leastEntries int) {
 	if !hasManyEntries && !hasManyBytes {
 		return
 	}
-	mayBeReset := s.failed == Failure{} && !f.IsLate
-	shrinks := !mayBeReset && !s.isOnTrial() // a failed trial returns to the size that has worked
+	isRepeated, wasOnTrial := s.failed != Failure{}, s.isOnTrial()
+	// Entries that came only after an earlier failure were too slow on the link.
+	f.HasArrived = f.HasArrived && (!isRepeated || s.failed.HasArrived)
 	s.failed, s.passed = f, 0
-	if shrinks && hasManyEntries {
+	if wasOnTrial {
+		return // the reduced size has worked, and applies again
+	}
+	if hasManyEntries && (isRepeated || f.IsLate) {
 		s.reduced.Entries = max(f.Entries/2, leastEntries)
 	}
-	if shrinks && hasManyBytes {
+	if hasManyBytes && isRepeated {
 		s.reduced.Bytes = max(min(f.Bytes, s.Limit(0).Bytes)/2, leastBytes)
 	}
 }
 
-// Succeeded records that the follower has accepted a request, and reported the given last index.
-// The failure is forgotten if that shows that its size was not the cause, or if a trial has passed.
-func (s *Size) Succeeded(r Request, last uint64) {
-	hadArrived := s.passed == 0 && last >= s.failed.Last
+// Succeeded records that the follower has accepted a request. The failure is forgotten if its size
+// was not the cause, or if a whole trial has passed.
+func (s *Size) Succeeded(r Request) {
 	isAsLarge := r.Entries >= s.failed.Entries && r.Bytes >= s.failed.Bytes
 	s.passed++
-	if hadArrived || isAsLarge || s.passed >= 2*smallRequests {
+	if s.failed.HasArrived || isAsLarge || s.passed >= 2*smallRequests {
 		*s = Size{}
 	}
 }
