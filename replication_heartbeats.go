@@ -230,7 +230,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	if e.err != nil || !e.resp.Success || e.resp.Term != l.term {
 		// Ignore the failure if a later request has succeeded.
 		if e.heartbeat.sent.After(p.contact.at) {
-			l.transfer.hearFailedHeartbeat(p, n.now.Sub(e.heartbeat.sent))
+			l.transfer.hearFailedHeartbeat(p, n.now.Sub(e.heartbeat.sent), e.err)
 			l.handleSilentPeer(p, cmp.Or(e.err, errHeartbeatRefused))
 		}
 		return

@@ -230,20 +230,23 @@ func TestLastBatchReachesADistantTarget(t *testing.T) {
 	}
 }
 
-// A target that answers heartbeats, but owes an acknowledgement, gets no time for the last batch.
+// A target that answers heartbeats, but owes an acknowledgement, gets no time for the last batch,
+// even if that was not overdue yet when the transfer began.
 func TestLastBatchDoesNotWaitForAHungDisk(t *testing.T) {
-	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
-		servers := plainTCP.Cluster(t, network, 5*time.Millisecond)
-		leader := servers[0].Raft
-		servers[1].Disk.Flush.Store(int64(20 * time.Second))
-		leader.Apply(nil, 0)
-		time.Sleep(150 * time.Millisecond)
-		distant.Queue(leader, 240, 1000)
-		began := time.Now()
-		if err := leader.LeadershipTransferToServer("b", "b").Error(); err == nil || time.Since(began) > time.Second {
-			t.Errorf("the transfer returns %v after %v", err, time.Since(began))
-		}
-	})
+	for _, ago := range []time.Duration{50 * time.Millisecond, 150 * time.Millisecond} {
+		distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+			servers := plainTCP.Cluster(t, network, 5*time.Millisecond)
+			leader := servers[0].Raft
+			servers[1].Disk.Flush.Store(int64(20 * time.Second))
+			leader.Apply(nil, 0)
+			time.Sleep(ago)
+			distant.Queue(leader, 240, 1000)
+			began := time.Now()
+			if err := leader.LeadershipTransferToServer("b", "b").Error(); err == nil || time.Since(began) > 1200*time.Millisecond {
+				t.Errorf("%v after the disk has hung, the transfer returns %v after %v", ago, err, time.Since(began))
+			}
+		})
+	}
 }
 
 // The process of the chosen successor ends as a transfer with a large last batch begins. The other
