@@ -32,7 +32,7 @@ import (
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
 // text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a
 // common mistake, can pass. To catch that, or if the FSM can encode one state in several ways, pass
-// [FSMState]. [Simulate] needs [SimulateOptions].Read for it.
+// [FSMState]. [Simulate] needs a Query and Read for it.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)

@@ -13,7 +13,7 @@ import (
 )
 
 // The list of releases ends with this checkout, under the number raft.Release. Each release before
-// it has its record and its row among the formats. Only the last two have a section in the
+// it has its record and its place among the formats. Only the last two have a section in the
 // changelog, and the page of releases has the steps for an upgrade from the others.
 func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 	read := func(name string) string {
@@ -52,8 +52,8 @@ func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 		if !isRecent && !regexp.MustCompile(fmt.Sprintf(`(?m)^#.* [Ff]rom release %d\b`, number)).MatchString(upgrades) {
 			t.Errorf("docs/reference/releases.md has no section on an upgrade from release %d", number)
 		}
-		if !strings.Contains(formats, fmt.Sprintf("\n| %d | ", number)) {
-			t.Errorf("the table of formats in docs/internals/formats.md lacks release %d", number)
+		if !regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| |introduced no format:.* %[1]d\b`, number)).MatchString(formats) {
+			t.Errorf("docs/internals/formats.md does not say which formats release %d has introduced", number)
 		}
 		if number == raft.Release-1 && commit != program.LastRelease {
 			t.Errorf("the last release is %s, but program.LastRelease is %s", commit, program.LastRelease)
