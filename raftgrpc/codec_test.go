@@ -56,3 +56,19 @@ func TestFirstProtobufAPI(t *testing.T) {
 		t.Errorf("the answer has the term %d, want 42", resp.Term)
 	}
 }
+
+func TestInterceptorGetsNoMessageFromAFailedCall(t *testing.T) {
+	answers := make(chan any, 1)
+	listener := listen(t)
+	from, to := open(t), newTransport(listener)
+	serve(t, listener, to, grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		resp, err := next(ctx, req)
+		answers <- resp
+		return resp, err
+	}))
+	answer(t, to, func(rpc raft.RPC) { rpc.Respond(nil, raft.ErrRaftShutdown) })
+	err := from.RequestVote("n1", to.LocalAddr(), &raft.RequestVoteRequest{RPCHeader: header}, new(raft.RequestVoteResponse))
+	if resp := <-answers; err == nil || resp != nil {
+		t.Errorf("the call returns %v, and the interceptor gets a %T", err, resp)
+	}
+}

@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/distant"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 // A request that exceeds a limit is resent in pieces. One whose answer exceeds a limit has been
@@ -98,4 +100,49 @@ func TestRefusedAnswerEndsItsBatch(t *testing.T) {
 			t.Errorf("%d commands have become %d entries, and %d answers were refused", commands+1, appended, refused.Load())
 		}
 	})
+}
+
+// relay serves as a proxy that passes every call on to upstream.
+func relay(upstream *grpc.ClientConn) grpc.StreamHandler {
+	return func(_ any, from grpc.ServerStream) error {
+		method, _ := grpc.MethodFromServerStream(from)
+		to, err := upstream.NewStream(from.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
+		if err != nil {
+			return err
+		}
+		for m := new(emptypb.Empty); from.RecvMsg(m) == nil && to.SendMsg(m) == nil; {
+			m = new(emptypb.Empty)
+		}
+		answer := new(emptypb.Empty)
+		if err := to.CloseSend(); err != nil {
+			return err
+		}
+		if err := to.RecvMsg(answer); err != nil {
+			return err
+		}
+		return from.SendMsg(answer)
+	}
+}
+
+func TestAnswerThatAProxyRefusesIsNotAskedForAgain(t *testing.T) {
+	back, front := listen(t), listen(t)
+	from, to := open(t), newTransport(back)
+	serve(t, back, to)
+	upstream, err := grpc.NewClient(back.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(4<<10)))
+	must(t, err)
+	defer upstream.Close()
+	proxy := grpc.NewServer(grpc.UnknownServiceHandler(relay(upstream)))
+	go proxy.Serve(front)
+	defer proxy.Stop()
+	var handled atomic.Int32
+	to.SetForwardHandler(func(rpc raft.RPC) {
+		handled.Add(1)
+		rpc.Respond(&raft.ForwardResponse{RPCHeader: header, Reason: make([]byte, 8<<10)}, nil)
+	})
+	req := &raft.ForwardRequest{RPCHeader: header, Kind: raft.ForwardCommands, Commands: [][]byte{make([]byte, 100)}}
+	err = from.Forward(t.Context(), "n1", raft.ServerAddress(front.Addr().String()), req, new(raft.ForwardResponse))
+	if handled.Load() != 1 || !errors.Is(err, dial.ErrAnswerRefused) {
+		t.Errorf("the request was handled %d times, and Forward returns %v", handled.Load(), err)
+	}
 }

@@ -46,19 +46,21 @@ func (l *messageLimits) of(server raft.ServerAddress) int {
 }
 
 // refusal matches gRPC's error for a message that is too large, before or after decompression.
-var refusal = regexp.MustCompile(`larger than max \(?(?:\d+ vs\. )?(\d+)`)
+var refusal = regexp.MustCompile(`larger than max \(?(?:(\d+) vs\. )?(\d+)`)
 
-// limitIn returns the limit that err names, if err says that a message is too large.
-func limitIn(err error) (limit int, ok bool) {
+// sizesIn returns the limit that err names, and the least size of the refused message, if err says
+// that a message is too large.
+func sizesIn(err error) (limit, refused int, ok bool) {
 	if status.Code(err) != codes.ResourceExhausted {
-		return 0, false
+		return 0, 0, false
 	}
 	named := refusal.FindStringSubmatch(status.Convert(err).Message())
 	if named == nil {
-		return 0, false
+		return 0, 0, false
 	}
-	limit, err = strconv.Atoi(named[1])
-	return max(limit, minMessage), err == nil
+	refused, _ = strconv.Atoi(named[1]) // After decompression, gRPC names only the limit.
+	limit, err = strconv.Atoi(named[2])
+	return max(limit, minMessage), max(refused, limit), err == nil
 }
 
 // A reply is what has come back from a failed call, besides its error.
@@ -69,14 +71,17 @@ type reply struct{ header, trailer metadata.MD }
 // request was not handled. judge reports whether there is that proof, and learns the limit. If the
 // answer was too large, the returned error matches [dial.ErrAnswerRefused].
 func (l *messageLimits) judge(server raft.ServerAddress, sent int, got reply, err error) (isUnhandled bool, _ error) {
-	limit, ok := limitIn(err)
+	limit, refused, ok := sizesIn(err)
 	if !ok {
 		return false, err
 	}
+	// A proxy passes on its own refusal of an answer as it would a server's refusal of the request.
+	// Only the size tells them apart, and compression may have made the request a little larger.
+	mayBeRequest := refused <= sent+sent/64+maxPieceOverhead
 	// An answer that the client refuses has come after a header, and a server's refusal to send one
 	// comes in a trailer.
 	isSenderRefusing := strings.Contains(status.Convert(err).Message(), "trying to send")
-	isUnhandled = len(got.header) == 0 && !(isSenderRefusing && len(got.trailer) > 0)
+	isUnhandled = mayBeRequest && len(got.header) == 0 && !(isSenderRefusing && len(got.trailer) > 0)
 	if !isUnhandled && sent <= limit {
 		return false, fmt.Errorf("%w: raise grpc.MaxSendMsgSize on the server, or grpc.MaxCallRecvMsgSize on the client: %w", dial.ErrAnswerRefused, err)
 	}
@@ -88,7 +93,7 @@ func (l *messageLimits) judge(server raft.ServerAddress, sent int, got reply, er
 // it. It returns true if the limit is lower than previously known, so that resending in smaller
 // messages can succeed.
 func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
-	limit, ok := limitIn(err)
+	limit, _, ok := sizesIn(err)
 	if !ok || limit >= l.of(server) {
 		return false
 	}

@@ -138,7 +138,7 @@ func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.
 		if err = s.sendPieces(wire.RequestPiece, piece, bytes.NewReader(whole), int64(len(whole))); err == nil {
 			err = s.receive(answer, timeout)
 		}
-		if _, isTooLarge := limitIn(err); !isTooLarge {
+		if _, _, isTooLarge := sizesIn(err); !isTooLarge {
 			return false, err
 		}
 		header, _ := s.Header() // a failed call may have none

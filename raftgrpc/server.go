@@ -54,7 +54,11 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 			return nil, err
 		}
 		answer := func(ctx context.Context, req any) (any, error) {
-			return exchange(ctx, t, req.(*wire.Message[Request]), nil, responses)
+			resp, err := exchange(ctx, t, req.(*wire.Message[Request]), nil, responses)
+			if err != nil {
+				return nil, err // An interceptor would take a nil pointer for a message.
+			}
+			return resp, nil
 		}
 		if intercept == nil {
 			return answer(ctx, req)
