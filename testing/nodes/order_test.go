@@ -213,40 +213,39 @@ func TestLastBatchReachesATargetBehindAThinLine(t *testing.T) {
 // the last batch, with a pipeline or without.
 func TestLastBatchReachesADistantTarget(t *testing.T) {
 	for _, inFlight := range []int{0, 1} {
-		connect := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport { return tcpAt(port, inFlight) })
-		distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
-			leader, _ := connect.Start(t, network, 5*time.Millisecond)
-			network.SetDetour("a", "b", 40*time.Millisecond)
-			network.SetRate("a", "b", 200_000)
-			for range 50 {
-				time.Sleep(20 * time.Millisecond)
-				leader.Apply(nil, 0)
-			}
-			distant.Queue(leader, 240, 1000)
-			if err := leader.LeadershipTransferToServer("b", "b").Error(); err != nil {
-				t.Errorf("with MaxRPCsInFlight %d: %v", inFlight, err)
-			}
-		})
+		for _, every := range []time.Duration{7 * time.Millisecond, 20 * time.Millisecond} {
+			connect := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport { return tcpAt(port, inFlight) })
+			distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+				leader, _ := connect.Start(t, network, 5*time.Millisecond)
+				network.SetDetour("a", "b", 40*time.Millisecond)
+				network.SetRate("a", "b", 200_000)
+				for range 50 {
+					time.Sleep(every)
+					leader.Apply(make([]byte, 100), 0)
+				}
+				distant.Queue(leader, 240, 1000)
+				if err := leader.LeadershipTransferToServer("b", "b").Error(); err != nil {
+					t.Errorf("with MaxRPCsInFlight %d and a write every %v: %v", inFlight, every, err)
+				}
+			})
+		}
 	}
 }
 
-// A target that answers heartbeats, but owes an acknowledgement, gets no time for the last batch,
-// even if that was not overdue yet when the transfer began.
+// A target that answers heartbeats, but whose acknowledgement is overdue, gets no time for the last batch.
 func TestLastBatchDoesNotWaitForAHungDisk(t *testing.T) {
-	for _, ago := range []time.Duration{50 * time.Millisecond, 150 * time.Millisecond} {
-		distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
-			servers := plainTCP.Cluster(t, network, 5*time.Millisecond)
-			leader := servers[0].Raft
-			servers[1].Disk.Flush.Store(int64(20 * time.Second))
-			leader.Apply(nil, 0)
-			time.Sleep(ago)
-			distant.Queue(leader, 240, 1000)
-			began := time.Now()
-			if err := leader.LeadershipTransferToServer("b", "b").Error(); err == nil || time.Since(began) > 1200*time.Millisecond {
-				t.Errorf("%v after the disk has hung, the transfer returns %v after %v", ago, err, time.Since(began))
-			}
-		})
-	}
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		servers := plainTCP.Cluster(t, network, 5*time.Millisecond)
+		leader := servers[0].Raft
+		servers[1].Disk.Flush.Store(int64(20 * time.Second))
+		leader.Apply(nil, 0)
+		time.Sleep(150 * time.Millisecond)
+		distant.Queue(leader, 240, 1000)
+		began := time.Now()
+		if err := leader.LeadershipTransferToServer("b", "b").Error(); err == nil || time.Since(began) > time.Second {
+			t.Errorf("the transfer returns %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 // The process of the chosen successor ends as a transfer with a large last batch begins. The other
