@@ -108,6 +108,9 @@ func (n *node) guardAfterFollowing(req *AppendEntriesRequest) error {
 		n.capabilitiesHeardIn = req.Term
 	}
 	n.historyGuard.noteNoDataFlag(req)
+	if n.log.last == (entryID{1, bootstrapTerm}) {
+		n.soleVoterGuard.recordLeaderOnEmptyLog(req.Term)
+	}
 	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 

@@ -29,9 +29,10 @@ import (
 // configuration is outdated on a server that replays the log of a time when it was alone.
 //
 // R43: A sole voter that follows another leader stores that leader's term in the StableStore
-// (followedLeader, "the record" below), before it stores the leader's entries or snapshot. It then
-// refuses to campaign, and takes every candidate for a voter, although it lists none of them. That
-// needs no help from the leader or the transport, and ends in one of four ways:
+// (followedLeader, "the record" below), before it stores the leader's entries or snapshot. If it has
+// only its first entry, or gives up its log for that leader, it does so at the first request. It
+// then refuses to campaign, and takes every candidate for a voter, although it lists none of them.
+// That needs no help from the leader or the transport, and ends in one of four ways:
 //
 //   - The server gets a configuration with another voter.
 //   - Its configuration comes from a leader, and its log has reached the record's term. The leader
@@ -127,6 +128,14 @@ func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 	}
 }
 
+// recordLeaderOnEmptyLog stores the record for the leader of term, on a server that has no entry
+// beyond those of its set-up. It takes that leader's word at once, and so must not wait for a match.
+func (g *soleVoterGuard) recordLeaderOnEmptyLog(term uint64) {
+	if g.mayRestartAsSoleVoter() {
+		g.recordLeaderOf(term)
+	}
+}
+
 // recordLeaderOnSnapshot stores the record before a leader's snapshot is received, if a restart
 // could leave this server as the only voter: by its present configuration, or by config, the
 // snapshot's.
@@ -149,9 +158,11 @@ func (g *soleVoterGuard) mayRestartAsSoleVoter() bool {
 }
 
 // recordFollowedLeader records that this server follows the leader of the current term.
-func (g *soleVoterGuard) recordFollowedLeader() {
+func (g *soleVoterGuard) recordFollowedLeader() { g.recordLeaderOf(g.hardState.term) }
+
+func (g *soleVoterGuard) recordLeaderOf(term uint64) {
 	record := g.historyGuard.persistent
-	record.followedLeader.term = g.hardState.term
+	record.followedLeader.term = term
 	g.historyGuard.setPersistent(record)
 }
 
@@ -716,10 +727,7 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+sender.String())
 	n.historyGuard.startOver()
 	n.rewindTo(first)
-	// The leader will step down, and must be elected again before this server is.
-	if term < n.hardState.term && n.isAloneIn(n.configs.list) {
-		n.election.checkAt(n.now.Add(n.cluster.memberWaitTime()))
-	}
+	n.soleVoterGuard.recordLeaderOnEmptyLog(term)
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {
 		n.cluster.isStartingOver = false

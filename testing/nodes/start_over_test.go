@@ -3,11 +3,13 @@ package nodes
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests which servers give up their cluster ID and their log because they have nothing to
@@ -258,4 +260,45 @@ func TestObserverSeesTheCandidateOfAnotherCluster(t *testing.T) {
 		c.net.Heal()
 		c.wait("an observation", func() bool { return len(seen()) > 0 })
 	})
+}
+
+// A lone server that follows a leader must not lead again, even before it has got any entry.
+func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
+	for name, tt := range map[string]struct{ hasLed, restarts bool }{
+		"it has led":                 {true, false},
+		"it has led, and restarts":   {true, true},
+		"it has never led":           {false, false},
+		"it has never led, restarts": {false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead := c.leader()
+				lead.apply("a")
+				lone := c.add()
+				lone.bootstrap(members(lone))
+				c.net.Intercept(func(m rafttest.Message) error {
+					if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == lone.addr && (r.PrevLogEntry > 0 || len(r.Entries) > 0) {
+						return os.ErrDeadlineExceeded
+					}
+					return nil
+				})
+				if lone.start(); tt.hasLed {
+					c.must(c.leaderOf(lone).Barrier(0))
+				}
+				c.must(lead.AddVoter(lone.id, lone.addr, 0, 0))
+				c.wait("the new server to follow", func() bool { return lone.Leader() == lead.addr })
+				time.Sleep(100 * time.Millisecond)
+				if c.isolate(lone); tt.restarts {
+					lone.restart()
+				}
+				time.Sleep(time.Minute)
+				if err := lone.Apply([]byte("lost"), 0).Error(); !errors.Is(err, raft.ErrNotLeader) {
+					t.Fatalf("Apply on the server that has joined returns %v", err)
+				}
+				c.net.Intercept(nil)
+				c.net.Heal()
+				c.expect("a")
+			})
+		})
+	}
 }
