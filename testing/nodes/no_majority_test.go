@@ -120,14 +120,7 @@ func TestNewLeaderWaitsForFollowersThatAreWriting(t *testing.T) {
 }
 
 func TestLeaderGivesWayOnlyIfItsEntriesGetLost(t *testing.T) {
-	lose := func(c *cluster, lead *node) {
-		c.net.Intercept(func(m rafttest.Message) error {
-			if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.From == lead.addr && len(r.Entries) > 0 {
-				return os.ErrDeadlineExceeded
-			}
-			return nil
-		})
-	}
+	lose := (*cluster).loseEntriesOf
 	onFollowers := func(fault func(*disk)) func(*cluster, *node) {
 		return func(c *cluster, lead *node) {
 			for _, n := range c.others(lead) {
@@ -237,5 +230,55 @@ func TestLeaderDoesNotGiveWayToAVoterThatItReaches(t *testing.T) {
 		if time.Sleep(20 * time.Second); lead.State() != raft.Leader || lead.CurrentTerm() != term {
 			t.Errorf("%s has led term %d, and is now a %v in term %d", lead.id, term, lead.State(), lead.CurrentTerm())
 		}
+	})
+}
+
+// loseEntriesOf lets every request time out in which n sends entries.
+func (c *cluster) loseEntriesOf(n *node) {
+	c.net.Intercept(func(m rafttest.Message) error {
+		if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.From == n.addr && len(r.Entries) > 0 {
+			return os.ErrDeadlineExceeded
+		}
+		return nil
+	})
+}
+
+// The leader's log is the longest, so it would win each election in which it takes part.
+func TestLeaderWithoutACommitInItsTermLetsAnotherLead(t *testing.T) {
+	for range 5 {
+		bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			old, followers := c.split()
+			next, late := followers[0], followers[1]
+			c.converge()
+			followers[2].stop()
+			late.stop()
+			c.loseEntriesOf(next)
+			c.must(old.LeadershipTransferToServer(next.id, next.addr))
+			term := c.claimant(next).CurrentTerm()
+			time.Sleep(time.Second) // The leader then cannot tell yet whether the others would commit.
+			late.start()
+			c.wait("the leader to step down", func() bool { return next.State() != raft.Leader })
+			if c.claimant(c.running()...) == next {
+				t.Fatalf("%s has committed nothing in term %d, and leads term %d", next.id, term, next.CurrentTerm())
+			}
+			c.leader().apply("a")
+		})
+	}
+}
+
+func TestNewLeaderDoesNotWaitForAFollowerThatHasNothingToWrite(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		old, followers := c.split()
+		next := followers[0]
+		stall(2*time.Second, followers[1])
+		old.apply("slow")
+		c.converge()
+		c.loseEntriesOf(next)
+		c.must(old.LeadershipTransferToServer(next.id, next.addr))
+		term := c.claimant(next).CurrentTerm()
+		if time.Sleep(20 * time.Second); next.CurrentTerm() == term {
+			t.Fatalf("%s still leads, although none of its entries arrives", next.id)
+		}
+		c.leader().apply("a")
 	})
 }
