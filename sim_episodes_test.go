@@ -808,7 +808,7 @@ func TestSimGroups(t *testing.T) {
 		c := coordinate(s.world, timeout)
 		c.isCrowded = func() bool { return s.rng.IntN(4) == 0 }
 		if err := s.play(); err != nil {
-			t.Errorf("%v\n(RAFT_TEST_SLOW=1 go test -run TestSimGroups -sim.first=%d -sim.seeds=1 -sim.trace .)", err, seed)
+			t.Errorf("%v\n(%s)", err, replayCommand(fmt.Sprintf("TestSimGroups -sim.first=%d -sim.seeds=1", seed)))
 		}
 		played, confirmed = played+s.elapsed(), confirmed+c.confirmed
 	}
