@@ -214,6 +214,8 @@ type view struct {
 	// The server's snapshot may come from a Restore call that is not committed yet.
 	snapshotMayBeUncommitted bool
 
+	isStateUnknown bool // A failed restore has left the FSM in a state that nobody may see.
+
 	shown uint64 // the highest index for which WaitApplied returns without waiting
 }
 
@@ -226,6 +228,7 @@ func (n *simNode) view() *view {
 		commit: r.commit, applied: r.appliedIndex(), sum: stateOf(r.fsm.fsm).sum, holds: stateOf(r.fsm.fsm).last, config: r.configs.latest(),
 		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.isRestoringUserSnapshot,
 	}
+	v.isStateUnknown = r.fsmWork.isStateUnknown()
 	if r.leadership != nil {
 		v.start = r.leadership.firstIndexOfTerm
 	}
@@ -526,7 +529,9 @@ func (c *checker) hasApplied(v *view) {
 	if v.applied > c.last() {
 		breakf("%s applied %d, but only %d are committed", v.id, v.applied, c.last())
 	}
-	if v.sum != c.chain[max(v.applied, v.holds)] {
+	// Between a refused restore and its rollback, the method shows checks that nobody sees the state.
+	awaitsRollback := v.isStateUnknown && v.applied == v.snap.index
+	if !awaitsRollback && v.sum != c.chain[max(v.applied, v.holds)] {
 		breakf("%s has a different FSM state than the cluster at index %d", v.id, v.applied)
 	}
 }
