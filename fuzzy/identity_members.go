@@ -243,9 +243,11 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	if leader.Barrier(electionTimeout).Error() != nil || !slices.Equal(voters, votersOf(leader.Raft)) {
 		return false
 	}
-	return !slices.ContainsFunc(m.servers, func(srv *server) bool {
-		return slices.Contains(voters, srv.id) && (!srv.hasLog() || !slices.Equal(voters, votersOf(srv.run.Raft)))
-	})
+	index := leader.GetConfiguration().Index() // An older configuration may have the same voters.
+	isCurrent := func(srv *server) bool {
+		return srv.hasLog() && srv.run.Status().DurableIndex >= index && slices.Equal(voters, votersOf(srv.run.Raft))
+	}
+	return !slices.ContainsFunc(m.servers, func(srv *server) bool { return slices.Contains(voters, srv.id) && !isCurrent(srv) })
 }
 
 // gather does one step of the work that makes all servers voters with the same state. It returns
