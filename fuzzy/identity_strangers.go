@@ -230,6 +230,7 @@ func (s *strangers) admits(c *call) bool {
 
 // mayStartOver reports whether a request entitles its receiver to give up its cluster ID. The
 // receiver must have nothing to protect, and must list the sender with its server ID and address.
+// A recovered sender may have any address while the receiver has no leader (R48).
 // The sender must be a leader, or a candidate that says that it has nothing to protect either.
 func mayStartOver(c *call) bool {
 	switch req := c.request.(type) {
@@ -242,8 +243,11 @@ func mayStartOver(c *call) bool {
 		return false
 	}
 	receiver := c.to.owner.Load()
-	return c.to.drive.hasNothingToProtect() && (receiver == nil ||
-		slices.ContainsFunc(receiver.Status().Members, func(m raft.Member) bool { return m.ID == c.from.id && m.Address == c.from.addr }))
+	isSender := func(m raft.Member) bool {
+		mayHaveMoved := c.from.drive.lineage.parent != nil && receiver.Leader() == ""
+		return m.ID == c.from.id && (m.Address == c.from.addr || mayHaveMoved)
+	}
+	return c.to.drive.hasNothingToProtect() && (receiver == nil || slices.ContainsFunc(receiver.Status().Members, isSender))
 }
 
 func (s *strangers) answered(c *call) {
