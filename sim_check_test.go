@@ -219,6 +219,11 @@ type view struct {
 	shown uint64 // the highest index for which WaitApplied returns without waiting
 }
 
+func (v *view) lastID() entryID {
+	term, _ := v.log.term(v.last)
+	return entryID{v.last, term}
+}
+
 // view returns the state of a node in the form that the checker examines.
 func (n *simNode) view() *view {
 	r := n.raft
