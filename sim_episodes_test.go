@@ -309,7 +309,8 @@ func (s *sim) replaceDisk() {
 		s.bootstrapWith(sv, simList(sv))
 	case 2:
 		if i := slices.IndexFunc(s.servers, func(o *simServer) bool { return o.idle && o != sv }); i >= 0 {
-			s.bootstrapWith(sv, simList(append(voters, s.servers[i])...))
+			s.extraVoter = s.servers[i]
+			s.bootstrapWith(sv, simList(append(voters, s.extraVoter)...))
 		}
 	}
 	s.start(sv)
@@ -322,6 +323,15 @@ func (s *sim) replaceDisk() {
 	}
 	s.runFor(300 * time.Millisecond)
 	s.separate()
+}
+
+// removeExtraVoter corrects the list of a member that was elected before a leader could do so, as the
+// manual tells an operator to.
+func (s *sim) removeExtraVoter() {
+	if lead := s.leader(); lead != nil && s.extraVoter != nil && s.viewOf(lead).config.config.isVoter(s.extraVoter.id) {
+		s.tracef("# remove the extra voter %s\n", s.extraVoter.id)
+		lead.node.step(&membershipCall{change: membershipChange{command: RemoveServer, server: s.extraVoter.id}, future: newLogFuture(Log{})})
+	}
 }
 
 // mergeLoneServer adds a server that was bootstrapped alone and leads itself (R24). Its terms and
