@@ -463,6 +463,16 @@ func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
 	sv.node.step(u)
 }
 
+// deleteBelowRestores deletes the entries before each gap that a restore has left in a stored log.
+// A server does that at once (writer.reset), but recognizes a restore only by the real gap's size.
+func (s *sim) deleteBelowRestores(d *simDisk) {
+	for id := range s.check.restores {
+		if last, _ := d.LastIndex(); d.first < id.index && id.index < last && d.entry(id.index) == nil {
+			d.removeEntries(d.first, id.index)
+		}
+	}
+}
+
 // cutShort crashes or partitions a leader in the middle of its restore, so that few or no other
 // servers get the snapshot.
 func (s *sim) cutShort(sv *simServer) {
