@@ -36,9 +36,9 @@ SOAKXFS := false
 # SOAKSNAPSHOT is the size in MiB of the large snapshot that soak sends. TMPDIR needs room for it.
 SOAKSNAPSHOT := 10240
 
-# `make soak` runs all of these parts, and `make soak PART=health` one:
+# `make soak` runs all of these parts, also after one has failed, and `make soak PART=health` one:
 #
-#   sim       SOAKSEEDS of the simulator, for single nodes and for groups
+#   sim       SOAKSEEDS of the simulator, half as many for groups, and two and a half times as many short ones with restores
 #   fuzzy     whole nodes through SOAKHOURS of faults
 #   identity  SOAKHISTORIES for each kind of test of the cluster ID, and of replaced machines
 #   restores  SOAKHISTORIES in which restores succeed, fail or lose their leader
@@ -69,12 +69,15 @@ SOAKREST := upgrades explore timing crashes snapshot wordsize load services disk
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))
 
-soak: $(addprefix soak/,$(or $(PART),$(SOAKPARTS)))
+soak:
+	@$(MAKE) --no-print-directory --keep-going $(addprefix soak/,$(or $(PART),$(SOAKPARTS)))
 
 soak/rest: $(addprefix soak/,$(SOAKREST))
 
 soak/sim:
-	$(call run_selected,-run '^TestSim(Groups)?$$' . -sim.first $(SOAKFIRST) -sim.seeds $(SOAKSEEDS))
+	$(call run_selected,-run '^TestSim$$' . -sim.first $(SOAKFIRST) -sim.seeds $$(($(SOAKSEEDS) * 5 / 2)) -sim.steps 500 -sim.restores)
+	$(call run_selected,-run '^TestSim$$' . -sim.first $(SOAKFIRST) -sim.seeds $(SOAKSEEDS))
+	$(call run_selected,-run '^TestSimGroups$$' . -sim.first $(SOAKFIRST) -sim.seeds $$(($(SOAKSEEDS) / 2)))
 
 soak/fuzzy:
 	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -first $(SOAKFIRST) -hours $(SOAKHOURS) -nodes 5)
