@@ -108,9 +108,7 @@ func (n *node) guardAfterFollowing(req *AppendEntriesRequest) error {
 		n.capabilitiesHeardIn = req.Term
 	}
 	n.historyGuard.noteNoDataFlag(req)
-	if n.log.last == (entryID{1, bootstrapTerm}) {
-		n.soleVoterGuard.recordLeaderOnEmptyLog(req.Term)
-	}
+	n.soleVoterGuard.recordLeaderOnContact()
 	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 

@@ -30,7 +30,7 @@ import (
 //
 // R43: A sole voter that follows another leader stores that leader's term in the StableStore
 // (followedLeader, "the record" below), before it stores the leader's entries or snapshot. If it has
-// only its first entry, or gives up its log for that leader, it does so at the first request. It
+// only its own set-up, or gives up its log for that leader, it does so at the first request. It
 // then refuses to campaign, and takes every candidate for a voter, although it lists none of them.
 // That needs no help from the leader or the transport, and ends in one of four ways:
 //
@@ -128,9 +128,15 @@ func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 	}
 }
 
-// recordLeaderOnEmptyLog stores the record for the leader of term, on a server that has no entry
-// beyond those of its set-up. It takes that leader's word at once, and so must not wait for a match.
-func (g *soleVoterGuard) recordLeaderOnEmptyLog(term uint64) {
+// recordLeaderOnContact stores the record on a server that has nothing but its own set-up. Such a
+// server takes any leader's word at once, and so must not wait for a match.
+func (g *soleVoterGuard) recordLeaderOnContact() {
+	if !g.log.hasCommands && g.log.snapshotEnd.index == 0 && g.configs.latest().isFromBootstrapOrRecovery() {
+		g.recordLeaderIfAlone(g.hardState.term)
+	}
+}
+
+func (g *soleVoterGuard) recordLeaderIfAlone(term uint64) {
 	if g.mayRestartAsSoleVoter() {
 		g.recordLeaderOf(term)
 	}
@@ -727,7 +733,7 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+sender.String())
 	n.historyGuard.startOver()
 	n.rewindTo(first)
-	n.soleVoterGuard.recordLeaderOnEmptyLog(term)
+	n.soleVoterGuard.recordLeaderIfAlone(min(term, n.hardState.term)) // a higher term may yet be refused (R28)
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {
 		n.cluster.isStartingOver = false

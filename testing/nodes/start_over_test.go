@@ -264,14 +264,17 @@ func TestObserverSeesTheCandidateOfAnotherCluster(t *testing.T) {
 
 // A lone server that follows a leader must not lead again, even before it has got any entry.
 func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
-	for name, tt := range map[string]struct{ hasLed, restarts bool }{
-		"it has led":                 {true, false},
-		"it has led, and restarts":   {true, true},
-		"it has never led":           {false, false},
-		"it has never led, restarts": {false, true},
+	for name, tt := range map[string]struct{ hasLed, restartsBefore, restartsAfter, noIDs bool }{
+		"it leads":                             {hasLed: true},
+		"it leads, and restarts later":         {hasLed: true, restartsAfter: true},
+		"it has led, without cluster IDs":      {hasLed: true, restartsBefore: true, noIDs: true},
+		"it has never led":                     {},
+		"it has never led, and restarts later": {restartsAfter: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+			config := func(c *raft.Config) { c.ClusterIDDisabled = tt.noIDs }
+			bubble(t, options{latency: time.Millisecond, sync: time.Millisecond, config: config}, func(t *testing.T, c *cluster) {
+				c.age()
 				lead := c.leader()
 				lead.apply("a")
 				lone := c.add()
@@ -285,10 +288,13 @@ func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
 				if lone.start(); tt.hasLed {
 					c.must(c.leaderOf(lone).Barrier(0))
 				}
+				if tt.restartsBefore {
+					lone.restart()
+				}
 				c.must(lead.AddVoter(lone.id, lone.addr, 0, 0))
 				c.wait("the new server to follow", func() bool { return lone.Leader() == lead.addr })
 				time.Sleep(100 * time.Millisecond)
-				if c.isolate(lone); tt.restarts {
+				if c.isolate(lone); tt.restartsAfter {
 					lone.restart()
 				}
 				time.Sleep(time.Minute)
@@ -301,4 +307,21 @@ func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRecoveryOutranksATermThatALoneServerHasRefused(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		lone := c.leader()
+		c.must(lone.Barrier(0))
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("x"), Addr: []byte("addr-x")}
+		req := &raft.AppendEntriesRequest{RPCHeader: header, Term: 1 << 63}
+		if err := c.net.Join("addr-x").AppendEntries(lone.id, lone.addr, req, new(raft.AppendEntriesResponse)); err == nil {
+			t.Fatal("the server has accepted the term")
+		}
+		lone.stop()
+		c.history.forget()
+		lone.recoverWith(false, members(lone))
+		lone.start()
+		c.leader().apply("a")
+	})
 }
