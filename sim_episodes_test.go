@@ -205,8 +205,11 @@ func (s *sim) lastingFaults() {
 		s.slowDown(sv)
 	}
 	faulty := voters[s.rng.IntN(2):][:1+s.rng.IntN(2)]
+	var lossy []*simServer
 	for _, sv := range faulty {
-		s.beginLastingFault(sv)
+		if s.beginLastingFault(sv) == "loss of entries" {
+			lossy = append(lossy, sv)
+		}
 	}
 	length := []time.Duration{13, 13, 13, 25, 75}[s.rng.IntN(5)] * time.Second
 	s.count("lasting fault")
@@ -223,6 +226,9 @@ func (s *sim) lastingFaults() {
 		s.runFor(length / 12)
 	}
 	s.isNoisy = false
+	if len(lossy) == 2 {
+		s.retire(lossy[1]) // The two can take turns as the leader, so the manual says to stop one.
+	}
 	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
 		breakf("a healthy majority commits nothing")
 	}
@@ -235,8 +241,8 @@ func (s *sim) lastingFaults() {
 	}
 }
 
-func (s *sim) beginLastingFault(sv *simServer) {
-	kind := []string{"crash", "cut", "one-way cut", "full disk", "hung disk", "loss of entries"}[s.rng.IntN(6)]
+func (s *sim) beginLastingFault(sv *simServer) (kind string) {
+	kind = []string{"crash", "cut", "one-way cut", "full disk", "hung disk", "loss of entries"}[s.rng.IntN(6)]
 	s.tracef("# %s has a lasting %s\n", sv.id, kind)
 	switch kind {
 	case "crash":
@@ -259,6 +265,7 @@ func (s *sim) beginLastingFault(sv *simServer) {
 			return ok && len(m.Entries) > 0 && (to == sv.id || ServerID(m.ID) == sv.id) || refuses(to, cmd)
 		}
 	}
+	return kind
 }
 
 // In the following episodes an operator replaces, bootstraps or recovers a disk.
