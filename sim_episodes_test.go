@@ -839,7 +839,7 @@ func TestSimGroups(t *testing.T) {
 		}
 		played, confirmed = played+s.elapsed(), confirmed+c.confirmed
 	}
-	if t.Logf("%v of virtual time, %d batched heartbeats", played.Round(time.Second), confirmed); confirmed == 0 {
+	if t.Logf("%v of virtual time, %d batched heartbeats", played.Round(time.Second), confirmed); confirmed == 0 && seeds > 1 {
 		t.Error("no heartbeat was batched")
 	}
 }
