@@ -792,3 +792,23 @@ func TestRecordKeepsUnknownLinesInOrder(t *testing.T) {
 		t.Errorf("the record is %q (%v), want %q", got, err, want)
 	}
 }
+
+// A rejection that arrives late resets a follower's match index. A heartbeat must still reveal that
+// the follower has lost what it had acknowledged (R30).
+func TestLossIsNoticedAfterAResetOfTheMatchIndex(t *testing.T) {
+	s := staged(t, "cluster 3")
+	s.do([]string{"beat", "n1"})
+	s.do([]string{"run"})
+	p := s.node("n1").raft.leadership.members.peer("n3")
+	p.progress.Distrust(p.progress.Match)
+	s.refuses = func(_ ServerID, cmd any) bool {
+		req, ok := cmd.(*AppendEntriesRequest)
+		return ok && (req.PrevLogEntry > 0 || len(req.Entries) > 0)
+	}
+	for _, line := range []string{"cut n2", "wipe n3", "start n3", "beat n1", "run"} {
+		s.do(strings.Fields(line))
+	}
+	if !p.isSuspended() {
+		t.Error("the leader counts a voter that has lost its log")
+	}
+}

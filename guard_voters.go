@@ -95,14 +95,14 @@ func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 }
 
 // minExpectedLastIndex returns the lowest last index with which a peer can answer a heartbeat if it
-// still has the entries up to match. A lower answer shows that the peer has lost entries. The
+// still has the entries up to had. A lower answer shows that the peer has lost entries. The
 // result is 0 until the peer has answered some heartbeat with an index, because a transport may
 // omit the index there, even if it carries the one in acknowledgements.
-func (p *peer) minExpectedLastIndex(match uint64) uint64 {
+func (p *peer) minExpectedLastIndex(had uint64) uint64 {
 	if p.health.reportedLastIndex == 0 {
 		return 0
 	}
-	return match
+	return had
 }
 
 // suspend suspends a voter from the given round of heartbeats on, and reports whether it has. It

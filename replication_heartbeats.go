@@ -52,6 +52,7 @@ type heartbeat struct {
 	round uint64
 	sent  time.Time
 	match uint64 // the peer's match index when the heartbeat was created
+	had   uint64 // the highest index that it had acknowledged then; a late rejection resets only match
 
 	took time.Duration // the round-trip time, set when the response arrives
 }
@@ -141,7 +142,8 @@ func (l *leadership) sendRound(isOnlyForReads bool) {
 		if p.heartbeats == nil {
 			p.heartbeats = &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 		}
-		if p.heartbeats.put(&heartbeat{to: p.server, req: l.heartbeatFor(p), round: l.reads.round, sent: n.now, match: p.progress.Match}) {
+		beat := &heartbeat{to: p.server, req: l.heartbeatFor(p), round: l.reads.round, sent: n.now, match: p.progress.Match, had: p.loss.highestAcknowledged}
+		if p.heartbeats.put(beat) {
 			n.outbound.heartbeats(p.heartbeats)
 		}
 	}
@@ -245,7 +247,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	if p.progress.State != progress.Installing {
 		p.session.resume()
 	}
-	hasLost := l.noteLostEntries(p, p.minExpectedLastIndex(e.heartbeat.match), e.resp.LastLog)
+	hasLost := l.noteLostEntries(p, p.minExpectedLastIndex(e.heartbeat.had), e.resp.LastLog)
 	if !p.isSuspended() {
 		p.contact.hear(e.heartbeat.sent, e.heartbeat.round)
 		l.promisedBy(p, e.heartbeat.sent, e.resp.Lease)
