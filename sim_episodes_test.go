@@ -205,11 +205,9 @@ func (s *sim) lastingFaults() {
 		s.slowDown(sv)
 	}
 	faulty := voters[s.rng.IntN(2):][:1+s.rng.IntN(2)]
-	var lossy []*simServer
+	var kinds []string
 	for _, sv := range faulty {
-		if s.beginLastingFault(sv) == "loss of entries" {
-			lossy = append(lossy, sv)
-		}
+		kinds = append(kinds, s.beginLastingFault(sv))
 	}
 	length := []time.Duration{13, 13, 13, 25, 75}[s.rng.IntN(5)] * time.Second
 	s.count("lasting fault")
@@ -226,8 +224,10 @@ func (s *sim) lastingFaults() {
 		s.runFor(length / 12)
 	}
 	s.isNoisy = false
-	if len(lossy) == 2 {
-		s.retire(lossy[1]) // The two can take turns as the leader, so the manual says to stop one.
+	// Beside another voter that disturbs elections, one that loses entries can be elected again and
+	// again, so the manual says to stop it.
+	if i := slices.Index(kinds, "loss of entries"); i >= 0 && len(kinds) == 2 && (kinds[1-i] == kinds[i] || kinds[1-i] == "one-way cut") {
+		s.retire(faulty[i])
 	}
 	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
 		breakf("a healthy majority commits nothing")
