@@ -704,7 +704,7 @@ func TestTransferRules(t *testing.T) {
 			"the RPC succeeds":    func() { tr.handleAnswer(timeoutNowAnsweredEvent{req: tr.timeoutNow}) },
 			"the RPC fails":       func() { tr.handleAnswer(timeoutNowAnsweredEvent{tr.timeoutNow, errInjected}) },
 			"an older RPC fails":  func() { tr.handleAnswer(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errInjected}) },
-			"expire":              tr.expire,
+			"expire":              func() { tr.expire(m) },
 			"step down":           func() time.Time { tr.leave(&h); return h.deadline },
 			"refuses calls":       tr.refusesCalls,
 			"offers to yield":     func() bool { return tr.offers()&YieldsLeadership != 0 },
