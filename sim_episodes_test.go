@@ -173,6 +173,9 @@ func (s *sim) deposeUnnoticed() {
 	s.settle()
 	voters := s.voters()
 	old, minority, majority := voters[0], voters[:len(voters)/2], voters[len(voters)/2:]
+	if !s.runUntil(10*time.Second, func() bool { return s.hearsAll(old) }) {
+		return
+	}
 	s.readOften(old)
 	s.slowDown(old)
 	s.separate(minority...)
@@ -195,6 +198,14 @@ func (s *sim) deposeUnnoticed() {
 	s.write(old, func(error) {})
 	s.runFor(250 * time.Millisecond)
 	sv.forgets.term = term
+}
+
+// hearsAll reports whether a leader has just heard from every member. Even in a settled cluster,
+// a member's answers may still queue behind one that a fault has delayed.
+func (s *sim) hearsAll(sv *simServer) bool {
+	r := sv.node.raft
+	isOverdue := func(p *peer) bool { return r.now.Sub(p.contact.at) > 100*time.Millisecond }
+	return r != nil && r.leadership != nil && !slices.ContainsFunc(r.leadership.members.peers, isOverdue)
 }
 
 // lastingFaults gives one or two voters a fault that outlasts the library's thresholds of ten
