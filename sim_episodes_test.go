@@ -390,6 +390,7 @@ func (s *sim) recoverSurvivors() {
 		return
 	}
 	s.count("recovery")
+	s.runUntil(time.Second, func() bool { return !slices.ContainsFunc(voters, s.isWriting) })
 	for _, sv := range s.servers {
 		s.retire(sv)
 	}
@@ -410,6 +411,12 @@ func (s *sim) recoverSurvivors() {
 		s.start(voters[n])
 		s.changeAndSettle(AddVoter, voters[n])
 	}
+}
+
+// isWriting reports whether a write to a server's disk is under way. A server that has just
+// installed a snapshot refuses a recovery until it has recorded that.
+func (s *sim) isWriting(sv *simServer) bool {
+	return s.up(sv) && sv.node.raft.writer.inFlightBatch != nil
 }
 
 // recoverWith calls RecoverCluster, and replaces its random term by one that the seed determines.
