@@ -812,3 +812,15 @@ func TestLossIsNoticedAfterAResetOfTheMatchIndex(t *testing.T) {
 		t.Error("the leader counts a voter that has lost its log")
 	}
 }
+
+// A heartbeat that a voter has answered during its catch-up may arrive after the last acknowledgement.
+func TestLateHeartbeatOfARefilledVoterRevealsNoLoss(t *testing.T) {
+	p := new(peer)
+	p.loss.hearMatch(10)
+	p.loss.hearLastIndex(p.lastKnownIndex(), 0)
+	had := p.lastKnownIndex()
+	p.loss.hearMatch(10)
+	if p.loss.hearLastIndex(had, 0) {
+		t.Error("the leader takes the same loss for a new one")
+	}
+}

@@ -94,6 +94,15 @@ func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	return true
 }
 
+// lastKnownIndex returns the index up to which a peer must have the log, unless it has suffered a
+// new loss. The match index alone won't do, because a rejection that arrives late resets it.
+func (p *peer) lastKnownIndex() uint64 {
+	if p.loss.hasLostLog {
+		return p.progress.Match
+	}
+	return p.loss.highestAcknowledged
+}
+
 // minExpectedLastIndex returns the lowest last index with which a peer can answer a heartbeat if it
 // still has the entries up to had. A lower answer shows that the peer has lost entries. The
 // result is 0 until the peer has answered some heartbeat with an index, because a transport may

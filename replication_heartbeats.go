@@ -52,7 +52,7 @@ type heartbeat struct {
 	round uint64
 	sent  time.Time
 	match uint64 // the peer's match index when the heartbeat was created
-	had   uint64 // the highest index that it had acknowledged then; a late rejection resets only match
+	had   uint64 // its lastKnownIndex then
 
 	took time.Duration // the round-trip time, set when the response arrives
 }
@@ -142,7 +142,7 @@ func (l *leadership) sendRound(isOnlyForReads bool) {
 		if p.heartbeats == nil {
 			p.heartbeats = &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 		}
-		beat := &heartbeat{to: p.server, req: l.heartbeatFor(p), round: l.reads.round, sent: n.now, match: p.progress.Match, had: p.loss.highestAcknowledged}
+		beat := &heartbeat{to: p.server, req: l.heartbeatFor(p), round: l.reads.round, sent: n.now, match: p.progress.Match, had: p.lastKnownIndex()}
 		if p.heartbeats.put(beat) {
 			n.outbound.heartbeats(p.heartbeats)
 		}
