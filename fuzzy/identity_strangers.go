@@ -244,7 +244,8 @@ func mayStartOver(c *call) bool {
 	}
 	receiver := c.to.owner.Load()
 	isSender := func(m raft.Member) bool {
-		mayHaveMoved := c.from.drive.lineage.parent != nil && receiver.Leader() == ""
+		leader, _ := receiver.LeaderWithID()
+		mayHaveMoved := c.from.drive.lineage.parent != nil && leader == ""
 		return m.ID == c.from.id && (m.Address == c.from.addr || mayHaveMoved)
 	}
 	return c.to.drive.hasNothingToProtect() && (receiver == nil || slices.ContainsFunc(receiver.Status().Members, isSender))

@@ -292,7 +292,7 @@ func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
 					lone.restart()
 				}
 				c.must(lead.AddVoter(lone.id, lone.addr, 0, 0))
-				c.wait("the new server to follow", func() bool { return lone.Leader() == lead.addr })
+				c.wait("the new server to follow", func() bool { return lone.Status().Leader.ID == lead.id })
 				time.Sleep(100 * time.Millisecond)
 				if c.isolate(lone); tt.restartsAfter {
 					lone.restart()
