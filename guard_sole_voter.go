@@ -136,6 +136,8 @@ func (g *soleVoterGuard) recordLeaderOnContact() {
 	}
 }
 
+// recordLeaderIfAlone stores the record for the leader of term, if a restart could leave this
+// server as the only voter.
 func (g *soleVoterGuard) recordLeaderIfAlone(term uint64) {
 	if g.mayRestartAsSoleVoter() {
 		g.recordLeaderOf(term)

@@ -52,7 +52,7 @@ type heartbeat struct {
 	round uint64
 	sent  time.Time
 	match uint64 // the peer's match index when the heartbeat was created
-	had   uint64 // its lastKnownIndex then
+	had   uint64 // a peer that reports a lower last index has lost entries (R30)
 
 	took time.Duration // the round-trip time, set when the response arrives
 }

@@ -58,7 +58,8 @@ func (e *EarlyRetry) Answered(now time.Time, took time.Duration, bytes int, pati
 
 // Unproven returns how many of the given bytes the line has not shown that it can carry before an
 // answer is overdue: those beyond twice what it has carried promptly. The leader gives them a second
-// for each 16 KiB, so a first command of 64 KiB waits five seconds. isSingle says that they travel in a single call.
+// for each 16 KiB, so a first command of 64 KiB waits five seconds. isSingle says that the bytes
+// travel in a single call.
 func (e *EarlyRetry) Unproven(bytes int, isSingle bool) int {
 	limit := maxProvenPiped
 	if isSingle {
