@@ -67,9 +67,6 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   interop   mixed clusters with hashicorp/raft
 SOAKREST := upgrades explore timing crashes snapshot wordsize load services disks fuzz groups process interop
 
-# The simulator needs a quarter less CPU time if it collects garbage less often.
-soak/sim: export GOGC ?= 800
-
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))
 
 soak:
