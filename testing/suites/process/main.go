@@ -16,6 +16,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -46,7 +47,11 @@ func main() {
 		o.fronts = fronts()
 	}
 	if *overGRPC {
-		o.flags = []string{"-tags=grpc"}
+		tags := "-tags=grpc" // replaces the tags in GOFLAGS
+		if slices.Contains(stores, "lmdb") {
+			tags += ",lmdb"
+		}
+		o.flags = []string{tags}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
