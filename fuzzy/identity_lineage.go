@@ -147,12 +147,14 @@ func (h *history) settle(replicas []*replica) bool {
 }
 
 // disagreement returns an error unless the replicas have the same commands and the same cluster ID,
-// and have applied their whole logs.
+// and have logs that they have applied to the end.
 func (h *history) disagreement(replicas []*replica) error {
 	first := replicas[0]
 	id, commands := first.Status().Cluster, first.fsm.Logs()
 	for _, r := range replicas {
 		switch st := r.Status(); {
+		case st.LastIndex == 0: // such a replica would still join any cluster
+			return fmt.Errorf("%s has no log", r)
 		case st.AppliedIndex < st.LastIndex || !slices.EqualFunc(r.fsm.Logs(), commands, bytes.Equal):
 			return fmt.Errorf("%s has applied %q up to index %d of %d, and %s %q", r, r.fsm.Logs(), st.AppliedIndex, st.LastIndex, first, commands)
 		case st.Cluster != id || id == 0 && h.sabotage != withoutIDs:
