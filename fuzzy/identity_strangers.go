@@ -103,9 +103,29 @@ func (s *strangers) addNewServers(l *lineage) (pending error) {
 	return pending
 }
 
+// repairMoves calls AddVoter for each server that was swapped back before it had learned of its
+// other address. The leader takes such a server for a machine that was replaced (R33).
+func (s *strangers) repairMoves(l *lineage) {
+	leader := leaderAmong(replicas(s.serversOf(l)))
+	if leader == nil {
+		return
+	}
+	for _, srv := range s.serversOf(l) {
+		listed := addressIn(leader.GetConfiguration().Configuration(), srv.id)
+		hasMissedMove := listed != "" && listed != srv.addr && srv.transport.addressOf(srv.id) == srv.addr
+		if hasMissedMove {
+			s.note(readdressed, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout).Error())
+		}
+	}
+}
+
 func (s *strangers) settleAll() bool {
 	for _, l := range s.lineages {
-		if !s.await(func() error { return s.addNewServers(l) }) || !s.settle(replicas(s.serversOf(l))) {
+		gather := func() error {
+			s.repairMoves(l)
+			return s.addNewServers(l)
+		}
+		if !s.await(gather) || !s.settle(replicas(s.serversOf(l))) {
 			return false
 		}
 	}
