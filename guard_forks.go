@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
@@ -763,27 +764,29 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 	return s.stage == restoring || hasCopiedAll
 }
 
-// atStart returns those of the listed snapshots that the server may use at startup. term is the
-// stored term. isUnfinishedCopy reports that the stored log is left over from an unfinished state
-// replacement, and must be discarded.
-func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
-	hasFormer, hasNew := false, false
-	for _, meta := range listed {
-		id := entryID{meta.Index, meta.Term}
-		if !m.replacedSnapshot.atLeast(id) {
-			return listed, false
-		}
-		hasFormer, hasNew = hasFormer || id == m.replacedSnapshot, hasNew || id == m.replacingSnapshot
-		if m.replacingSnapshot.atLeast(id) {
-			usable = append(usable, meta)
-		}
+// afterReplacement returns those of the listed snapshots that a start may use, given how far a state
+// replacement has got. term is the stored term. isUnfinishedCopy reports that the stored log is left
+// over from an unfinished replacement, and must be discarded.
+//
+// Once the leader's snapshot is stored, the replaced one is never usable, not even if a newer one
+// fails. The store may have dropped the leader's snapshot in favor of that newer one.
+func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
+	m := u.history
+	isNewer := func(meta *SnapshotMeta) bool { return !m.replacedSnapshot.atLeast(lastEntryOf(meta)) }
+	isAbandoned := func(meta *SnapshotMeta) bool { return !isNewer(meta) && !m.replacingSnapshot.atLeast(lastEntryOf(meta)) }
+	former := snapshotsEndingAt(listed, m.replacedSnapshot)
+	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
+
+	hasLeaders := len(snapshotsEndingAt(listed, m.replacingSnapshot)) > 0
+	hasDroppedLeaders := !continuesFormer && slices.ContainsFunc(listed, isNewer)
+	if m.unfinishedCopyTerm == 0 && (hasLeaders || hasDroppedLeaders) {
+		return slices.DeleteFunc(slices.Clone(listed), isAbandoned), false
 	}
-	if hasNew && m.unfinishedCopyTerm == 0 {
-		return usable, false
-	}
-	// If the term has risen since, the log is kept: hashicorp/raft may have run and appended
-	// entries after the replaced snapshot.
-	return listed, hasFormer && (m.unfinishedCopyTerm == 0 || m.unfinishedCopyTerm == term)
+	// hashicorp/raft may have run since, and appended entries after the replaced snapshot. The log is
+	// therefore kept if the term has risen, or if there is a newer snapshot that is not recorded.
+	hasTermRisen := m.unfinishedCopyTerm != 0 && m.unfinishedCopyTerm != term
+	hasUnrecorded := slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return isNewer(meta) && !u.has(meta) })
+	return listed, len(former) > 0 && !hasTermRisen && !hasUnrecorded
 }
 
 // --- Entries that a hashicorp/raft leader has left over

@@ -249,7 +249,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 // has deleted the snapshot that the log continues, and kept the refused one.
 func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
-	listed, isUnfinishedCopy = u.history.atStart(listed, term)
+	listed, isUnfinishedCopy = u.afterReplacement(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {

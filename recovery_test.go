@@ -376,6 +376,53 @@ func TestSnapshotOlderThanReplacedBaseIsRefused(t *testing.T) {
 	s.expect("applied=[y]", "deliver n1 n2 snapshot term=5 last=12@5 y", "status n2")
 }
 
+// The replaced snapshot has a state that the cluster has abandoned. A start that can't use a newer
+// snapshot must not fall back to it, and delete the entries that contradict it.
+func TestStartDoesNotFallBackToAReplacedSnapshot(t *testing.T) {
+	for isRoomy, want := range map[bool]string{
+		true:  "last=6@4 durable=6 commit=5 applied=[older]",
+		false: "applied=[newer]", // the store has dropped the older one, so the FSM gets the refused one again
+	} {
+		s, isRefusing := newStage(t), false
+		s.newFSM = func(n *simNode) FSM { return pickyJournal{n.fsm, &isRefusing} }
+		s.beginStateReplacement().expect("ok term=4 last=6", completeReplacement)
+		s.node("n2").disk.isRoomy, isRefusing = isRoomy, true
+		s.expect("n2→n3 error: ", "deliver n3 n2 snapshot term=4 last=12@4 newer")
+		isRefusing = false
+		s.expect(want, "crash n2", "start n2", "status n2")
+	}
+}
+
+// A newer snapshot that the FSM has refused earlier says nothing about how far a state replacement
+// has got.
+func TestStartAfterAStateReplacementBesideARefusedSnapshot(t *testing.T) {
+	older := &SnapshotMeta{ID: "older", Index: 5, Term: 2}
+	own := &SnapshotMeta{ID: "own", Index: 9, Term: 3}
+	refused := &SnapshotMeta{ID: "refused", Index: 12, Term: 3}
+	for _, tt := range []struct {
+		name         string
+		base         string
+		copyTerm     uint64
+		listed       []*SnapshotMeta
+		want         *SnapshotMeta
+		isUnfinished bool
+	}{
+		{"while the log is copied", "own", 4, []*SnapshotMeta{refused, own}, own, true},
+		{"before the leader's snapshot is stored", "own", 0, []*SnapshotMeta{refused, own}, own, true},
+		{"before it is restored", "own", 0, []*SnapshotMeta{refused, own, older}, older, false},
+		{"after the replacement", "older", 0, []*SnapshotMeta{refused, own, older}, older, false},
+	} {
+		record := snapshotRecord{base: tt.base, items: refusalItems(refused), history: historyRecord{
+			replacedSnapshot: lastEntryOf(own), replacingSnapshot: lastEntryOf(older), unfinishedCopyTerm: tt.copyTerm,
+		}}
+		usable, _, isUnfinished := record.usableAtStart(tt.listed, 4)
+		if len(usable) != 1 || usable[0] != tt.want || isUnfinished != tt.isUnfinished {
+			t.Errorf("%s: %d snapshots are usable, first %s, and the log is unfinished: %v; want only %s, and %v",
+				tt.name, len(usable), usable[0].ID, isUnfinished, tt.want.ID, tt.isUnfinished)
+		}
+	}
+}
+
 // At the next start a second such snapshot would be mistaken for a recovery (R43).
 func TestSoleVoterThatFollowedDoesNotRepeatItsSnapshot(t *testing.T) {
 	s := newStage(t).perform("cluster 1", "deliver n2 n1 snapshot term=3 last=9@3 a", "deliver n2 n1 append term=3 prev=9@3 commit=9")
