@@ -768,18 +768,19 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 // replacement has got. term is the stored term. isUnfinishedCopy reports that the stored log is left
 // over from an unfinished replacement, and must be discarded.
 //
-// Once the leader's snapshot is stored, the replaced one is never usable, not even if a newer one
-// fails. The store may have dropped the leader's snapshot in favor of that newer one.
+// Once the leader's snapshot is stored, the replaced one is never usable, not even if the store has
+// lost the leader's, or a newer one fails.
 func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
 	m := u.history
 	isNewer := func(meta *SnapshotMeta) bool { return !m.replacedSnapshot.atLeast(lastEntryOf(meta)) }
 	isAbandoned := func(meta *SnapshotMeta) bool { return !isNewer(meta) && !m.replacingSnapshot.atLeast(lastEntryOf(meta)) }
 	former := snapshotsEndingAt(listed, m.replacedSnapshot)
-	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
 
-	hasLeaders := len(snapshotsEndingAt(listed, m.replacingSnapshot)) > 0
-	hasDroppedLeaders := !continuesFormer && slices.ContainsFunc(listed, isNewer)
-	if m.unfinishedCopyTerm == 0 && (hasLeaders || hasDroppedLeaders) {
+	// The base alone does not show that the replacement is over, since a store may rename the former
+	// snapshot. A restore that is still due must be that of a newer one.
+	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
+	isOver := !continuesFormer && (!u.items.awaitRestore() || slices.ContainsFunc(listed, isNewer))
+	if m.unfinishedCopyTerm == 0 && (isOver || slices.ContainsFunc(listed, u.isReplacing)) {
 		return slices.DeleteFunc(slices.Clone(listed), isAbandoned), false
 	}
 	// hashicorp/raft may have run since, and appended entries after the replaced snapshot. The log is
@@ -787,6 +788,12 @@ func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (
 	hasTermRisen := m.unfinishedCopyTerm != 0 && m.unfinishedCopyTerm != term
 	hasUnrecorded := slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return isNewer(meta) && !u.has(meta) })
 	return listed, len(former) > 0 && !hasTermRisen && !hasUnrecorded
+}
+
+// isReplacing reports whether a listed snapshot is the leader's in a state replacement. One that the
+// FSM has refused is left from an earlier attempt.
+func (u *snapshotRecord) isReplacing(listed *SnapshotMeta) bool {
+	return lastEntryOf(listed) == u.history.replacingSnapshot && !u.items.isRefused(listed.ID)
 }
 
 // --- Entries that a hashicorp/raft leader has left over

@@ -250,7 +250,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
 	listed, isUnfinishedCopy = u.afterReplacement(listed, term)
-	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
+	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
 			refused = append(refused, refusalItems(meta)...)
@@ -565,6 +565,13 @@ type recordItems []recordItem
 func (r recordItems) has(item recordItem) bool { return slices.Contains(r, item) }
 
 func (r recordItems) isRefused(snapshot string) bool { return r.has(refusedItem(snapshot)) }
+
+// awaitRestore reports whether the FSM has yet to restore or refuse a snapshot.
+func (r recordItems) awaitRestore() bool {
+	return slices.ContainsFunc(r, func(item recordItem) bool {
+		return item.kind == kindClosing || item.kind == kindUnrestored && !r.isRefused(item.snapshot)
+	})
+}
 
 // with returns the items, followed by those of more that they lack.
 func (r recordItems) with(more recordItems) recordItems {
