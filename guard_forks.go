@@ -773,7 +773,9 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
 	m := u.history
 	isNewer := func(meta *SnapshotMeta) bool { return !m.replacedSnapshot.atLeast(lastEntryOf(meta)) }
-	isAbandoned := func(meta *SnapshotMeta) bool { return !isNewer(meta) && !m.replacingSnapshot.atLeast(lastEntryOf(meta)) }
+	isAbandoned := func(meta *SnapshotMeta) bool {
+		return !isNewer(meta) && !m.replacingSnapshot.atLeast(lastEntryOf(meta))
+	}
 	former := snapshotsEndingAt(listed, m.replacedSnapshot)
 
 	// The base alone does not show that the replacement is over, since a store may rename the former

@@ -701,6 +701,16 @@ const remedy = "remove this server from the cluster and add it again empty; only
 // errOnlyCopy means that the log ends before a snapshot that is not usable.
 var errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
 
+// contradicts reports whether the newest snapshot shows that an older one, which ends at id, comes
+// from an abandoned history, such as that of a failed restore (R39). The log may fit both.
+func (p provenHistory) contradicts(id entryID) bool {
+	return p.newest != nil && p.newest.Index <= id.index && p.newest.Term > id.term
+}
+
+func (p provenHistory) errAbandoned() error {
+	return fmt.Errorf("snapshot %s %w: the snapshot before it is from a history that the cluster has abandoned", p.newest.ID, errOnlyCopy)
+}
+
 // adviceOnLoss ends a log line about lost data. The server goes on running, and what it has left
 // may be the only copy. That is certain if it has no other member, as after a recovery.
 func (p provenHistory) adviceOnLoss(log *loadedLog) string {
@@ -734,6 +744,8 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 	case p.newest == nil:
 	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
+	case p.newest.Term <= n.hardState.term && p.contradicts(log.snapshotEnd):
+		return fmt.Errorf("%w; %s", p.errAbandoned(), remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
 			"or hashicorp/raft had just received that snapshot, "+
@@ -750,9 +762,9 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 // of a damaged snapshot, the error names that snapshot.
 type watchedSnapshots struct {
 	SnapshotStore
-	failure error  // the first error of Open that says nothing about the snapshot's data
-	damage  error  // describes the first snapshot that did not open for another reason
-	opened  uint64 // the index of the last snapshot that did open
+	failure error   // the first error of Open that says nothing about the snapshot's data
+	damage  error   // describes the first snapshot that did not open for another reason
+	opened  entryID // the end of the last snapshot that did open
 }
 
 func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
@@ -762,7 +774,7 @@ func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error)
 	}
 	switch {
 	case err == nil && meta != nil:
-		s.opened = meta.Index
+		s.opened = lastEntryOf(meta)
 	case err != nil && s.damage == nil && !vfs.IsUnreadable(err):
 		s.damage = s.describeDamage(id, err.Error())
 	}
@@ -782,7 +794,7 @@ func (s *watchedSnapshots) describeDamage(id, cause string) error {
 func (s *watchedSnapshots) nameDamage(err error) error {
 	damage := s.damage
 	if store, ok := s.SnapshotStore.(damageLister); ok && damage == nil {
-		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened })
+		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened.index && m.Term <= s.opened.term })
 		if len(newer) > 0 {
 			damage = s.describeDamage(slices.MaxFunc(newer, newerSnapshot).ID, "no valid metadata")
 		}

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -390,6 +391,39 @@ func TestStartDoesNotFallBackToAReplacedSnapshot(t *testing.T) {
 		s.expect("n2→n3 error: ", "deliver n3 n2 snapshot term=4 last=12@4 newer")
 		isRefusing = false
 		s.expect(want, "crash n2", "start n2", "status n2")
+	}
+}
+
+// unluckyJournal can't read the snapshot whose only command is the damaged one.
+type unluckyJournal struct {
+	*journal
+	damaged *string
+}
+
+func (j unluckyJournal) Restore(rc io.ReadCloser) error {
+	var next journal
+	if err := next.Restore(rc); err != nil || slices.Equal(next.cmds, []string{*j.damaged}) {
+		return cmp.Or(err, errors.New("the snapshot is damaged"))
+	}
+	j.cmds = next.cmds
+	return nil
+}
+
+// In an idle cluster, a restore that no majority gets ends at the same index as the next leader's
+// snapshot. The log then fits both, but only the leader's has the cluster's state.
+func TestDamagedSnapshotDoesNotReviveAFailedRestore(t *testing.T) {
+	s, damaged := newStage(t), ""
+	s.newFSM = func(n *simNode) FSM { return unluckyJournal{n.fsm, &damaged} }
+	s.perform("option trailing=100", "cluster 3", "lead n1", "apply n1 a", "wait 100ms n1", "cut n1", "restore n1 abandoned")
+	s.expect("applied=[a b]", "lead n2", "heal", "wait 3s n2", "apply n2 b", "wait 200ms n2", "status n1")
+	damaged = "a"
+	const refusal = "the snapshot before it is from a history that the cluster has abandoned"
+	s.expect(refusal, "crash n1", "start n1")
+
+	n, alone := s.node("n1"), Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
+	err := RecoverCluster(s.conf(n.id), unluckyJournal{new(journal), &damaged}, n.disk, n.disk, n.disk, simTransport{n}, alone)
+	if err == nil || !strings.Contains(err.Error(), refusal) {
+		t.Errorf("the recovery returns %v, want a refusal", err)
 	}
 }
 
