@@ -781,7 +781,7 @@ func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (
 	// The base alone does not show that the replacement is over, since a store may rename the former
 	// snapshot. A restore that is still due must be that of a newer one.
 	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
-	isOver := !continuesFormer && (!u.items.awaitRestore() || slices.ContainsFunc(listed, isNewer))
+	isOver := len(former) > 0 && !continuesFormer && (!u.items.awaitRestore() || slices.ContainsFunc(listed, isNewer))
 	if m.unfinishedCopyTerm == 0 && (isOver || slices.ContainsFunc(listed, u.isReplacing)) {
 		return slices.DeleteFunc(slices.Clone(listed), isAbandoned), false
 	}
@@ -796,6 +796,20 @@ func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (
 // FSM has refused is left from an earlier attempt.
 func (u *snapshotRecord) isReplacing(listed *SnapshotMeta) bool {
 	return lastEntryOf(listed) == u.history.replacingSnapshot && !u.items.isRefused(listed.ID)
+}
+
+// withoutContradicted leaves out the snapshots that reach the index of the log's base with a lower
+// term. Such a snapshot has the state of a failed restore. In an idle cluster both end at the same
+// index, so the log would fit the wrong one, should the base be damaged.
+func (u *snapshotRecord) withoutContradicted(listed []*SnapshotMeta, snaps SnapshotStore) []*SnapshotMeta {
+	all := withDamaged(listed, snaps)
+	i := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
+	if i < 0 {
+		return listed
+	}
+	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool {
+		return meta.Index >= all[i].Index && meta.Term < all[i].Term && !u.has(meta)
+	})
 }
 
 // --- Entries that a hashicorp/raft leader has left over

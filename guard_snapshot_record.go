@@ -313,6 +313,7 @@ func (s usableSnapshotStore) List() ([]*SnapshotMeta, error) {
 		unfinished.load(record, listed)
 		listed = unfinished.withCurrentIfNoneComplete(listed, record.base)
 		listed, _, _ = record.usableAtStart(listed, 0)
+		listed = record.withoutContradicted(listed, s.SnapshotStore)
 	}
 	if s.logs != nil {
 		listed = unfinished.withoutRedundant(listed, s.logs)

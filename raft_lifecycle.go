@@ -293,6 +293,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 		fsmWork: &n.fsmWork, telemetry: n.telemetry, persistent: record.history}
 	logs := n.logs
 	list, refused, isUnfinishedCopy := record.usableAtStart(list, n.hardState.term)
+	list = record.withoutContradicted(list, n.snaps)
 	if err := record.checkRefused(list, logs); err != nil {
 		return err
 	}
@@ -671,15 +672,20 @@ type provenHistory struct {
 // snapshots that the FSM never restored, since the log need not reach those.
 func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, record snapshotRecord) provenHistory {
 	p := provenHistory{base: record.base}
-	if s, ok := snaps.(damageLister); ok {
-		listed = slices.Concat(listed, s.damaged())
-	}
-	for _, meta := range listed {
+	for _, meta := range withDamaged(listed, snaps) {
 		if !record.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
 			p.newest = meta
 		}
 	}
 	return p
+}
+
+// withDamaged adds the snapshots that the store does not list because their metadata is damaged.
+func withDamaged(listed []*SnapshotMeta, snaps SnapshotStore) []*SnapshotMeta {
+	if s, ok := snaps.(damageLister); ok {
+		return slices.Concat(listed, s.damaged())
+	}
+	return listed
 }
 
 // checkTerm returns an error if a stored snapshot's term is higher than this server's current term.
@@ -700,16 +706,6 @@ const remedy = "remove this server from the cluster and add it again empty; only
 
 // errOnlyCopy means that the log ends before a snapshot that is not usable.
 var errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
-
-// contradicts reports whether the newest snapshot shows that an older one, which ends at id, comes
-// from an abandoned history, such as that of a failed restore (R39). The log may fit both.
-func (p provenHistory) contradicts(id entryID) bool {
-	return p.newest != nil && p.newest.Index <= id.index && p.newest.Term > id.term
-}
-
-func (p provenHistory) errAbandoned() error {
-	return fmt.Errorf("snapshot %s %w: the snapshot before it is from a history that the cluster has abandoned", p.newest.ID, errOnlyCopy)
-}
 
 // adviceOnLoss ends a log line about lost data. The server goes on running, and what it has left
 // may be the only copy. That is certain if it has no other member, as after a recovery.
@@ -744,8 +740,6 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 	case p.newest == nil:
 	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
-	case p.newest.Term <= n.hardState.term && p.contradicts(log.snapshotEnd):
-		return fmt.Errorf("%w; %s", p.errAbandoned(), remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
 			"or hashicorp/raft had just received that snapshot, "+
@@ -762,9 +756,9 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 // of a damaged snapshot, the error names that snapshot.
 type watchedSnapshots struct {
 	SnapshotStore
-	failure error   // the first error of Open that says nothing about the snapshot's data
-	damage  error   // describes the first snapshot that did not open for another reason
-	opened  entryID // the end of the last snapshot that did open
+	failure error  // the first error of Open that says nothing about the snapshot's data
+	damage  error  // describes the first snapshot that did not open for another reason
+	opened  uint64 // the index of the last snapshot that did open
 }
 
 func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
@@ -774,7 +768,7 @@ func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error)
 	}
 	switch {
 	case err == nil && meta != nil:
-		s.opened = lastEntryOf(meta)
+		s.opened = meta.Index
 	case err != nil && s.damage == nil && !vfs.IsUnreadable(err):
 		s.damage = s.describeDamage(id, err.Error())
 	}
@@ -794,7 +788,7 @@ func (s *watchedSnapshots) describeDamage(id, cause string) error {
 func (s *watchedSnapshots) nameDamage(err error) error {
 	damage := s.damage
 	if store, ok := s.SnapshotStore.(damageLister); ok && damage == nil {
-		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened.index && m.Term <= s.opened.term })
+		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened })
 		if len(newer) > 0 {
 			damage = s.describeDamage(slices.MaxFunc(newer, newerSnapshot).ID, "no valid metadata")
 		}

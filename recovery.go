@@ -71,7 +71,7 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	}
 	h, err := readHistory(meta, logs, trans, logger)
 	if err == nil {
-		err = checkRecovered(stable, snaps, watched.opened, h.last)
+		err = checkRecovered(stable, snaps, h.last)
 	}
 	if err != nil {
 		return RecoveryPlan{}, watched.explain(err)
@@ -171,7 +171,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		// entry, so that the leader sends the snapshot to empty servers.
 		last = entryID{1, 1}
 	}
-	if err := checkRecovered(stable, snaps, watched.opened, last); err != nil {
+	if err := checkRecovered(stable, snaps, last); err != nil {
 		return watched.explain(err)
 	}
 	if err := raiseTerm(stable, last.term); err != nil {
@@ -372,9 +372,8 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 }
 
 // checkRecovered returns an error if a damaged snapshot is newer than the state from which a
-// cluster is being recovered. The server would refuse to start while that snapshot exists. The state
-// consists of the snapshot that ends at base, if there is one, and of the log up to last.
-func checkRecovered(stable StableStore, snaps SnapshotStore, base, last entryID) error {
+// cluster is being recovered. The server would refuse to start while that snapshot exists.
+func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error {
 	list, err := listSnapshots(snaps)
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
@@ -382,11 +381,7 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, base, last entryID)
 	// Ignore the error: a store that rejects the key lists no unrestored snapshots.
 	record, _ := loadSnapshotRecord(stable)
 	list, _, _ = record.usableAtStart(list, 0)
-	proven := historyFromSnapshots(snaps, list, record)
-	if proven.contradicts(base) {
-		return fmt.Errorf("%w; recover from another server, or restore a backup", proven.errAbandoned())
-	}
-	if newest := proven.newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
+	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
 			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, errOnlyCopy, last.index)
 	}

@@ -417,19 +417,20 @@ func TestDamagedSnapshotDoesNotReviveAFailedRestore(t *testing.T) {
 	s.perform("option trailing=100", "cluster 3", "lead n1", "apply n1 a", "wait 100ms n1", "cut n1", "restore n1 abandoned")
 	s.expect("applied=[a b]", "lead n2", "heal", "wait 3s n2", "apply n2 b", "wait 200ms n2", "status n1")
 	damaged = "a"
-	const refusal = "the snapshot before it is from a history that the cluster has abandoned"
-	s.expect(refusal, "crash n1", "start n1")
+	s.expect("the snapshot is damaged", "crash n1", "start n1")
 
-	n, alone := s.node("n1"), Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
-	err := RecoverCluster(s.conf(n.id), unluckyJournal{new(journal), &damaged}, n.disk, n.disk, n.disk, simTransport{n}, alone)
-	if err == nil || !strings.Contains(err.Error(), refusal) {
-		t.Errorf("the recovery returns %v, want a refusal", err)
+	// The FSM may keep its state, so a recovery must not even begin with the abandoned one.
+	n, fsm, alone := s.node("n1"), new(journal), Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
+	err := RecoverCluster(s.conf(n.id), unluckyJournal{fsm, &damaged}, n.disk, n.disk, n.disk, simTransport{n}, alone)
+	if !errors.Is(err, errNoUsableSnapshot) || len(fsm.cmds) > 0 {
+		t.Errorf("the recovery has applied %v, and returns %v; want only a refusal", fsm.cmds, err)
 	}
 }
 
 // A start returns to the server's own snapshot only until the leader's is stored.
 func TestStartAfterAStateReplacement(t *testing.T) {
 	older := &SnapshotMeta{ID: "older", Index: 5, Term: 2}
+	live := &SnapshotMeta{ID: "live", Index: 7, Term: 2}
 	own := &SnapshotMeta{ID: "own", Index: 9, Term: 3}
 	newer := &SnapshotMeta{ID: "newer", Index: 12, Term: 3}
 	type list = []*SnapshotMeta
@@ -448,6 +449,7 @@ func TestStartAfterAStateReplacement(t *testing.T) {
 		{"stored, in a store that lists only the FSM's state", "renamed", 0, stored, list{own}, list{own}, true},
 		{"stored, beside a refused snapshot", "own", 0, stored.with(refusalItems(newer)), list{newer, own, older}, list{older}, false},
 		{"over, beside a refused snapshot", "older", 0, refusalItems(newer), list{newer, own, older}, list{older}, false},
+		{"over, in a store that lists only the FSM's state", "older", 0, nil, list{live}, list{live}, false},
 		{"over, and the leader's is lost", "older", 0, nil, list{own}, nil, false},
 		{"over, and a newer one has displaced the leader's", "older", 0, recordItems{unrestoredItem("newer")}, list{newer, own}, list{newer}, false},
 	} {
