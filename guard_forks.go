@@ -798,9 +798,9 @@ func (u *snapshotRecord) isReplacing(listed *SnapshotMeta) bool {
 	return lastEntryOf(listed) == u.history.replacingSnapshot && !u.items.isRefused(listed.ID)
 }
 
-// withoutContradicted leaves out the snapshots that reach the index of the log's base with a lower
-// term. Such a snapshot has the state of a failed restore. In an idle cluster both end at the same
-// index, so the log would fit the wrong one, should the base be damaged.
+// withoutContradicted leaves out a snapshot that ends at the index of the log's base, but with a
+// lower term. A failed restore in an idle cluster leaves such a snapshot, and the log would fit it
+// if the base were damaged. The log itself contradicts one that ends elsewhere.
 func (u *snapshotRecord) withoutContradicted(listed []*SnapshotMeta, snaps SnapshotStore) []*SnapshotMeta {
 	all := withDamaged(listed, snaps)
 	i := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
@@ -808,7 +808,7 @@ func (u *snapshotRecord) withoutContradicted(listed []*SnapshotMeta, snaps Snaps
 		return listed
 	}
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool {
-		return meta.Index >= all[i].Index && meta.Term < all[i].Term && !u.has(meta)
+		return meta.Index == all[i].Index && meta.Term < all[i].Term && !u.has(meta)
 	})
 }
 

@@ -309,6 +309,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	if isUnfinishedCopy {
 		logs, tracker = new(InmemStore), nil
+		n.historyGuard.persistent.unfinishedCopyTerm = n.hardState.term // or the next start could take the replacement for over
 		n.historyGuard.stateReplacement = &stateReplacement{guard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
 	var meta *SnapshotMeta

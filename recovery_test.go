@@ -394,6 +394,23 @@ func TestStartDoesNotFallBackToAReplacedSnapshot(t *testing.T) {
 	}
 }
 
+// A start that returns to the server's own snapshot may crash too. The record must not then say that
+// the replacement is over, even if the store has renamed that snapshot.
+func TestReturnFromAStateReplacementSurvivesASecondCrash(t *testing.T) {
+	for _, crash := range []string{"fail n2 delete crash 1", "fail n2 set crash 2"} {
+		s := newStage(t).beginStateReplacement()
+		disk := s.node("n2").disk
+		for _, lines := range [][]string{{"fail n2 close crash 1", completeReplacement}, {crash, "start n2", "run"}} {
+			if s.perform(lines...); s.node("n2").raft != nil {
+				t.Fatalf("%q has not crashed the server", lines)
+			}
+			disk.fail = nil
+			disk.snaps[0].meta.ID += "-renamed"
+		}
+		s.expect("last=9@3 durable=9 commit=9 applied=[own]", "start n2", "status n2")
+	}
+}
+
 // unluckyJournal can't read the snapshot whose only command is the damaged one.
 type unluckyJournal struct {
 	*journal
