@@ -352,6 +352,28 @@ func (s *sim) removeExtraVoter() {
 	}
 }
 
+// overwriteLists has the leader add itself again, as the manual tells an operator to, if the member
+// with the extra voter also lists another address for a third. The leader then corrects nothing.
+func (s *sim) overwriteLists() {
+	lead := s.leader()
+	if lead == nil || s.extraVoter == nil {
+		return
+	}
+	right := s.viewOf(lead).config.config
+	hasOtherAddress := func(m Server) bool { return right.isVoter(m.ID) && right.addressOf(m.ID) != m.Address }
+	for _, sv := range s.servers {
+		if !right.isVoter(sv.id) || !s.up(sv) {
+			continue
+		}
+		if list := s.viewOf(sv).config.config; list.isVoter(s.extraVoter.id) && slices.ContainsFunc(list.Servers, hasOtherAddress) {
+			s.tracef("# overwrite the list of %s\n", sv.id)
+			again := membershipChange{command: AddVoter, server: lead.id, address: right.addressOf(lead.id)}
+			lead.node.step(&membershipCall{change: again, future: newLogFuture(Log{})})
+			return
+		}
+	}
+}
+
 // mergeLoneServer adds a server that was bootstrapped alone and leads itself (R24). Its terms and
 // entries are those of another cluster, so the checker sees it only once it has joined.
 func (s *sim) mergeLoneServer() {
