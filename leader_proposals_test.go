@@ -625,3 +625,11 @@ func TestStrangersAreNotRemembered(t *testing.T) {
 		t.Errorf("%d strangers are remembered", n)
 	}
 }
+
+// The leader does not remember that it has refused a server that is no member. A delayed request for
+// the same batch may arrive once the server is added, so a refused repetition proves nothing (R22).
+func TestRefusalOfANonMemberDoesNotCoverAnEarlierRequest(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "lead n1", "cut n3", "propose n3 x", "run", "change n1 remove n3", "run", "wait 1s n1")
+	s.refuses = func(to ServerID, _ any) bool { return to == "n3" } // n3 misses its removal
+	s.expect("propose n3 x: index=0 response=<nil> err=the outcome is unknown", "heal", "wait 300ms n3", "results")
+}
