@@ -204,6 +204,10 @@ type view struct {
 	// forgetful is set for a server that installs every snapshot it receives, even if it loses
 	// entries by doing so. Committed entries must still remain on a majority of disks.
 	forgetful bool
+
+	// hasStartedOver is set in a mixed cluster for a server that was bootstrapped alone, and has only
+	// that entry. Without commands, it takes a hashicorp/raft leader for another cluster's (R24).
+	hasStartedOver bool
 	config    configEntry
 	before    Configuration // the configuration that preceded config
 
@@ -234,6 +238,7 @@ func (n *simNode) view() *view {
 		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.isRestoringUserSnapshot,
 	}
 	v.isStateUnknown = r.fsmWork.isStateUnknown()
+	v.hasStartedOver = r.log.last.index <= 1 && r.isAloneIn(r.configs.list) && len(n.w.peers) > 0
 	if r.leadership != nil {
 		v.start = r.leadership.firstIndexOfTerm
 	}
@@ -276,6 +281,9 @@ func (c *checker) step(v *view) {
 }
 
 func (c *checker) stepConfirmed(v *view, b *book) {
+	if v.hasStartedOver && len(c.commands) == 0 {
+		b.applied, b.commit, b.kept = min(b.applied, v.applied), min(b.commit, v.commit), min(b.kept, v.durable)
+	}
 	if v.forgetful && v.applied < b.applied {
 		b.applied, b.commit, b.snap = v.applied, v.commit, v.snap.index
 		c.stillThere()
