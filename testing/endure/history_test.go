@@ -22,8 +22,8 @@ const (
 	// retries a snapshot within ten minutes, but these states are small.
 	readyWithin = 2 * time.Minute
 
-	// wellWithin is how long a condition may outlast its cause. The manual states this time for
-	// disk_slow, and none that is longer.
+	// wellWithin is how long a condition may last once all servers are ready. The manual states this
+	// time for disk_slow, and none that is longer. It runs from an idle group's last write.
 	wellWithin = 5 * time.Minute
 )
 
@@ -158,7 +158,7 @@ func (r *run) awaitRecovery() {
 	r.must(r.each((*server).checkHasBase)())
 	r.awaitWrite("a write after the fault")
 	r.await("all are ready", ended, readyWithin, r.each((*server).checkReady))
-	r.await("no condition is left", ended, wellWithin, r.each((*server).checkConditions))
+	r.await("no condition is left", time.Now(), wellWithin, r.each((*server).checkConditions))
 	r.await("all logs are short", ended, readyWithin+2*betweenSnapshots, r.each(r.checkLogIsShort))
 	r.measure()
 }
