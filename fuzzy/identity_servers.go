@@ -121,9 +121,12 @@ func (d *drive) hasNothingToProtect() bool {
 	return len(admission) == 0 && len(snapshots) == 0
 }
 
+// maxLatency is the longest time for which a message travels.
+const maxLatency = 5 * time.Millisecond
+
 func newSite(h *history) *site {
 	s := &site{history: h, network: rafttest.NewNetwork(h.rng.Uint64()), equip: mockService}
-	s.network.SetLatency(0, pick(h, []time.Duration{0, 5 * time.Millisecond}))
+	s.network.SetLatency(0, pick(h, []time.Duration{0, maxLatency}))
 	return s
 }
 
@@ -215,6 +218,7 @@ func (s *site) stop(srv *server) {
 	s.succeeds(srv.transport.Close(), "Close", srv)
 	_ = srv.run.Shutdown().Error() // a server may report the crash of its disk
 	s.checkCommands(srv.run)
+	time.Sleep(maxLatency) // a request to this process must not reach the next one
 }
 
 func (s *site) stopAll() {
