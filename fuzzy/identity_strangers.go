@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -251,7 +250,8 @@ func (s *strangers) admits(c *call) bool {
 
 // mayStartOver reports whether a request entitles its receiver to give up its cluster ID. The
 // receiver must have nothing to protect, and must list the sender with its server ID and address.
-// A recovered sender may have any address while the receiver has no live leader (R48).
+// A recovered sender may have any address while the receiver has no live leader (R48), and a follower
+// may lose its leader before the request arrives.
 // The sender must be a leader, or a candidate that says that it has nothing to protect either.
 func mayStartOver(c *call) bool {
 	switch req := c.request.(type) {
@@ -265,18 +265,10 @@ func mayStartOver(c *call) bool {
 	}
 	receiver := c.to.owner.Load()
 	isSender := func(m raft.Member) bool {
-		mayHaveMoved := c.from.drive.lineage.parent != nil && lacksLiveLeader(receiver)
+		mayHaveMoved := c.from.drive.lineage.parent != nil && receiver.State() != raft.Leader
 		return m.ID == c.from.id && (m.Address == c.from.addr || mayHaveMoved)
 	}
 	return c.to.drive.hasNothingToProtect() && (receiver == nil || slices.ContainsFunc(receiver.Status().Members, isSender))
-}
-
-// lacksLiveLeader reports whether a server knows no leader, or may have heard nothing from it for a
-// whole timeout by the time that a request arrives.
-func lacksLiveLeader(r *raft.Raft) bool {
-	const delivery = electionTimeout / 10
-	leader, _ := r.LeaderWithID()
-	return leader == "" || r.State() == raft.Follower && time.Since(r.LastContact())+delivery >= electionTimeout
 }
 
 func (s *strangers) answered(c *call) {
