@@ -111,7 +111,17 @@ func playTwins(h *history) {
 //   - The new machine starts only once that AddVoter is committed. If its acknowledgement counted,
 //     the old machine could form a majority with the voters that lack the change.
 func (w *twins) isLeftOut(c *call) bool {
-	return w.hidesReplacement(c) || w.recruitsSuccessor(c)
+	return w.hidesReplacement(c) || w.recruitsSuccessor(c) || w.passesForPredecessor(c.from, c.to) || w.passesForPredecessor(c.to, c.from)
+}
+
+// passesForPredecessor reports whether a new machine meets a discarded one, while the logs of both
+// end before the new one's replacement. Without JoinCluster, it then takes itself for the old member.
+func (w *twins) passesForPredecessor(successor, other *transport) bool {
+	origin, isSuccessor := positionIn(&w.origins, successor.drive)
+	if _, isDiscarded := w.ends.Load(other.drive); !isDiscarded || !isSuccessor || successor.list != nil || !successor.drive.hasLog() {
+		return false
+	}
+	return !successor.drive.lastEntry().reaches(origin) && !other.drive.lastEntry().reaches(origin)
 }
 
 // recruitsSuccessor reports whether a candidate or leader that has missed a replacement finds the
