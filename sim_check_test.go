@@ -208,8 +208,9 @@ type view struct {
 	// hasStartedOver is set in a mixed cluster for a server that was bootstrapped alone, and has only
 	// that entry. Without commands, it takes a hashicorp/raft leader for another cluster's (R24).
 	hasStartedOver bool
-	config         configEntry
-	before         Configuration // the configuration that preceded config
+
+	config configEntry
+	before Configuration // the configuration that preceded config
 
 	// refused is set if the FSM has refused a snapshot since the server started. The FSM then rolls
 	// back to the snapshot that the log is based on.

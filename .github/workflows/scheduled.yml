@@ -19,8 +19,8 @@ jobs:
           - { target: steps, minutes: 30 }
           - { target: mutants, minutes: 60 }
           - { target: interop, minutes: 45 }
-          - { target: field, minutes: 180 }
-          - { target: compare-safety, minutes: 90 }
+          - { target: field, minutes: 90 }
+          - { target: compare-safety, minutes: 30 }
           - { target: newest, go: stable, minutes: 45 }
           - { target: cross, minutes: 45 }
           - { target: vulncheck, minutes: 20 }
@@ -40,6 +40,7 @@ jobs:
       - run: .ci/run ${{ matrix.target }}
 
   # Each part of testing/soak.mk has a job. Some are smaller here, to suit a runner's disk and its limit of six hours.
+  # docs/internals/testing.md has the times from which these sizes follow.
   # Never set SOAKXFS, which can crash the runner's kernel.
   soak:
     name: soak/${{ matrix.part }}
@@ -48,9 +49,9 @@ jobs:
       matrix:
         include:
           - { part: sim, size: SOAKSEEDS=20000 }
-          - { part: fuzzy, size: SOAKHOURS=20 }
+          - { part: fuzzy }
           - { part: identity, size: SOAKHISTORIES=1000 }
-          - { part: restores, size: SOAKHISTORIES=1000 }
+          - { part: restores }
           - { part: hosts, size: SOAKHISTORIES=1000 }
           - { part: health }
           - { part: sweep }
@@ -58,13 +59,13 @@ jobs:
           - { part: regions }
           - { part: upgrades }
           - { part: explore }
-          - { part: timing, size: SOAKHOURS=20 }
+          - { part: timing }
           - { part: crashes }
           - { part: snapshot, size: SOAKSNAPSHOT=5120 }
           - { part: wordsize, require: wordsize }
           - { part: load, require: load }
           - { part: services }
-          - { part: disks, size: SOAKDISKS=20 SOAKDISKCLUSTERS=2, root: true, require: mount disks mkfs.ext4 }
+          - { part: disks, root: true, require: mount disks mkfs.ext4 }
           - { part: fuzz, size: SOAKTIME=5m }
           - { part: groups }
           - { part: process, root: true }
