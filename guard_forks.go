@@ -778,10 +778,11 @@ func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (
 	}
 	former := snapshotsEndingAt(listed, m.replacedSnapshot)
 
-	// The base alone does not show that the replacement is over, since a store may rename the former
-	// snapshot. A restore that is still due must be that of a newer one.
+	// The replacement is over once the log continues another snapshot. A store that renames the former
+	// one gives the same picture, so the leader's must also be restored. If a newer snapshot is
+	// listed, a pending restore is taken for that of the newer one.
 	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
-	isOver := len(former) > 0 && !continuesFormer && (!u.items.awaitRestore() || slices.ContainsFunc(listed, isNewer))
+	isOver := len(former) > 0 && !continuesFormer && (!u.items.hasPendingRestore() || slices.ContainsFunc(listed, isNewer))
 	if m.unfinishedCopyTerm == 0 && (isOver || slices.ContainsFunc(listed, u.isReplacing)) {
 		return slices.DeleteFunc(slices.Clone(listed), isAbandoned), false
 	}

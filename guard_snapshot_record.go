@@ -567,8 +567,8 @@ func (r recordItems) has(item recordItem) bool { return slices.Contains(r, item)
 
 func (r recordItems) isRefused(snapshot string) bool { return r.has(refusedItem(snapshot)) }
 
-// awaitRestore reports whether the FSM has yet to restore or refuse a snapshot.
-func (r recordItems) awaitRestore() bool {
+// hasPendingRestore reports whether the FSM has yet to restore or refuse a snapshot.
+func (r recordItems) hasPendingRestore() bool {
 	return slices.ContainsFunc(r, func(item recordItem) bool {
 		return item.kind == kindClosing || item.kind == kindUnrestored && !r.isRefused(item.snapshot)
 	})

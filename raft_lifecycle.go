@@ -309,7 +309,8 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	if isUnfinishedCopy {
 		logs, tracker = new(InmemStore), nil
-		n.historyGuard.persistent.unfinishedCopyTerm = n.hardState.term // or the next start could take the replacement for over
+		// After another crash, the next start must still see that the log is an unfinished copy.
+		n.historyGuard.persistent.unfinishedCopyTerm = n.hardState.term
 		n.historyGuard.stateReplacement = &stateReplacement{guard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
 	var meta *SnapshotMeta
