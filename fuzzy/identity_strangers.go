@@ -103,20 +103,37 @@ func (s *strangers) addNewServers(l *lineage) (pending error) {
 	return pending
 }
 
-// repairMoves calls AddVoter for each server that was swapped back before it had learned of its
-// other address. The leader takes such a server for a machine that was replaced (R33).
+// repairMoves looks for a server that was swapped back before it had learned of its other address.
+// Its cluster takes it for a machine that was replaced (R33), and may have no majority without it.
 func (s *strangers) repairMoves(l *lineage) {
-	leader := leaderAmong(replicas(s.serversOf(l)))
-	if leader == nil {
-		return
-	}
+	newest := withNewestLog(s.serversOf(l))
 	for _, srv := range s.serversOf(l) {
-		listed := addressIn(leader.GetConfiguration().Configuration(), srv.id)
+		listed := newest.transport.addressOf(srv.id)
 		hasMissedMove := listed != "" && listed != srv.addr && srv.transport.addressOf(srv.id) == srv.addr
 		if hasMissedMove {
-			s.note(readdressed, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout).Error())
+			s.catchUpAt(srv, listed)
 		}
 	}
+}
+
+// catchUpAt takes the manual's way out of a refused move. The server borrows its configured address
+// until it has stored that address, and then moves again.
+func (s *strangers) catchUpAt(srv *server, listed raft.ServerAddress) {
+	s.note(movedBack, srv, listed)
+	home := srv.addr
+	lender, _ := s.routes.Load(listed)
+	srv.addr = listed
+	s.start(srv)
+	s.await(func() error {
+		knowsAddress := srv.transport.addressOf(srv.id) == listed
+		if status := srv.run.Status(); !knowsAddress || status.DurableIndex < status.LastIndex {
+			return fmt.Errorf("%s has not caught up at %s", srv, listed)
+		}
+		return nil
+	})
+	srv.addr = home
+	s.start(srv)
+	s.routes.Store(listed, lender)
 }
 
 func (s *strangers) settleAll() bool {

@@ -352,12 +352,7 @@ func (w *twins) gather() error {
 			return w.disagreement(replicas(w.servers))
 		}
 	}
-	newest := w.servers[0]
-	for _, srv := range w.servers {
-		if srv.lastEntry().reaches(newest.lastEntry()) {
-			newest = srv
-		}
-	}
+	newest := withNewestLog(w.servers)
 	for _, srv := range w.servers {
 		if addr := newest.transport.addressOf(srv.id); addr != "" && addr != srv.addr {
 			w.startAt(movedBack, srv, addr)
@@ -365,6 +360,16 @@ func (w *twins) gather() error {
 	}
 	w.resetEarlyVoter(newest)
 	return errors.New("no leader can commit")
+}
+
+func withNewestLog(servers []*server) *server {
+	newest := servers[0]
+	for _, srv := range servers {
+		if srv.lastEntry().reaches(newest.lastEntry()) {
+			newest = srv
+		}
+	}
+	return newest
 }
 
 // resetEarlyVoter takes the manual's way out for a sole voter that has made an empty joiner its
