@@ -631,5 +631,6 @@ func TestStrangersAreNotRemembered(t *testing.T) {
 func TestRefusalOfANonMemberDoesNotCoverAnEarlierRequest(t *testing.T) {
 	s := newStage(t).perform("cluster 3", "lead n1", "cut n3", "propose n3 x", "run", "change n1 remove n3", "run", "wait 1s n1")
 	s.refuses = func(to ServerID, _ any) bool { return to == "n3" } // n3 misses its removal
-	s.expect("propose n3 x: index=0 response=<nil> err=the outcome is unknown", "heal", "wait 300ms n3", "results")
+	s.expect("propose n3 x: index=0 response=<nil> err=the outcome is unknown: the leader has refused a repeated request",
+		"heal", "wait 300ms n3", "results")
 }
