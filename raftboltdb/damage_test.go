@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
+	"go.etcd.io/bbolt"
 )
 
 var damages = need.SizeFlag("damages", 30, 150, "how many times a file is damaged at random")
@@ -38,11 +39,22 @@ func TestDamage(t *testing.T) {
 			return "", err
 		}
 		got, err := stateOf(s)
+		if err == nil && lacksMeta(t, s) {
+			// Such a file looks like one of hashicorp/raft, which has no commit index.
+			got = strings.Replace(got, "commit 0:", "commit 299:", 1)
+		}
 		if must(t, s.Close()); len(b) == 0 {
 			// An emptied file looks like a new store, so the test accepts the loss of its data.
 			return want, err
 		}
-		// A file without the bucket "meta" looks like one of hashicorp/raft, and has no commit index.
-		return strings.Replace(got, "commit 0:", "commit 299:", 1), err
+		return got, err
 	})
+}
+
+func lacksMeta(t *testing.T, s *BoltStore) (lacks bool) {
+	must(t, s.db.View(func(tx *bbolt.Tx) error {
+		lacks = tx.Bucket(bucketMeta) == nil
+		return nil
+	}))
+	return lacks
 }
