@@ -114,7 +114,7 @@ type historyRecord struct {
 
 	// During a state replacement, replacedSnapshot is the last entry of this server's own snapshot,
 	// and replacingSnapshot is that of the leader's older snapshot. While unfinishedCopyTerm is not
-	// 0, the stored log is an unfinished copy of the log of the leader of term unfinishedCopyTerm.
+	// 0, the stored log is an unfinished copy of the leader's, and this server's term is no higher.
 	replacedSnapshot, replacingSnapshot entryID
 	unfinishedCopyTerm                  uint64
 
@@ -672,6 +672,11 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 			s.giveUp()
 		}
 	}
+	// A start keeps the log if the term is above the record's. The record is written before the term.
+	if m := guard.persistent; s.stage != restoring {
+		m.unfinishedCopyTerm = guard.hardState.term
+		guard.setPersistent(m)
+	}
 	if s.stage == returning && !isStoreFailing {
 		s.stage = discarding
 		s.node.discardLog()
@@ -743,11 +748,8 @@ func (s *stateReplacement) fail(err error) {
 	}
 	guard.env.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own",
 		"snapshot", guard.persistent.replacedSnapshot.String(), "error", err)
-	m := guard.persistent
-	m.unfinishedCopyTerm = guard.hardState.term
-	guard.setPersistent(m)
 	guard.replaceStateInTerm = s.term
-	s.node.startLogAt(m.replacedSnapshot, s.former)
+	s.node.startLogAt(guard.persistent.replacedSnapshot, s.former)
 }
 
 // isReturning reports whether a failed state replacement has yet to discard the entries that it
@@ -788,7 +790,7 @@ func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (
 	}
 	// hashicorp/raft may have run since, and appended entries after the replaced snapshot. The log is
 	// therefore kept if the term has risen, or if there is a newer snapshot that is not recorded.
-	hasTermRisen := m.unfinishedCopyTerm != 0 && m.unfinishedCopyTerm != term
+	hasTermRisen := m.unfinishedCopyTerm != 0 && term > m.unfinishedCopyTerm
 	hasUnrecorded := slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return isNewer(meta) && !u.has(meta) })
 	return listed, len(former) > 0 && !hasTermRisen && !hasUnrecorded
 }
@@ -799,17 +801,20 @@ func (u *snapshotRecord) isReplacing(listed *SnapshotMeta) bool {
 	return lastEntryOf(listed) == u.history.replacingSnapshot && !u.items.isRefused(listed.ID)
 }
 
-// withoutContradicted leaves out a snapshot that ends at the index of the log's base, but with a
-// lower term. A failed restore in an idle cluster leaves such a snapshot, and the log would fit it
-// if the base were damaged. The log itself contradicts one that ends elsewhere.
+// withoutContradicted leaves out a snapshot that reaches the index of the log's base, but has a
+// lower term. A failed restore leaves such a snapshot, and the FSM would get it if the base were
+// damaged.
 func (u *snapshotRecord) withoutContradicted(listed []*SnapshotMeta, snaps SnapshotStore) []*SnapshotMeta {
 	all := withDamaged(listed, snaps)
 	i := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
 	if i < 0 {
 		return listed
 	}
+	base, isListed := all[i], i < len(listed)
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool {
-		return meta.Index == all[i].Index && meta.Term < all[i].Term && !u.has(meta)
+		// A base that is not listed has damaged metadata, whose term must not hide a newer snapshot.
+		reachesBase := meta.Index == base.Index || meta.Index > base.Index && isListed
+		return reachesBase && meta.Term < base.Term && !u.has(meta)
 	})
 }
 

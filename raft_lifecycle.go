@@ -309,8 +309,6 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	if isUnfinishedCopy {
 		logs, tracker = new(InmemStore), nil
-		// After another crash, the next start must still see that the log is an unfinished copy.
-		n.historyGuard.persistent.unfinishedCopyTerm = n.hardState.term
 		n.historyGuard.stateReplacement = &stateReplacement{guard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
 	var meta *SnapshotMeta

@@ -411,6 +411,45 @@ func TestReturnFromAStateReplacementSurvivesASecondCrash(t *testing.T) {
 	}
 }
 
+// A higher term at the start means that hashicorp/raft has run since, and keeps the log. A term that
+// this server has reached beside an unfinished copy must not count.
+func TestUnfinishedCopyIsDiscardedAfterANewTerm(t *testing.T) {
+	const (
+		older   = "deliver n3 n2 snapshot term=4 last=9@2 older" // the copy would fit n2's own snapshot too
+		entry   = "deliver n3 n2 append term=4 prev=9@2 10@4"
+		newTerm = "deliver n3 n2 append term=5 prev=0@0"
+	)
+	begin := func(t *testing.T) *stage {
+		return newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
+	}
+	returns := func(s *stage) {
+		s.node("n2").disk.fail = nil
+		s.expect("last=9@3 durable=9 commit=9 applied=[own]", "start n2", "status n2")
+	}
+	t.Run("the disk is full", func(t *testing.T) {
+		s := begin(t)
+		s.node("n2").disk.fail = func(op string) error {
+			if op == "close" || op == "delete" {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		returns(s.perform(entry, newTerm, "wait 2s n2", "crash n2"))
+	})
+	t.Run("the disk is full after a crash", func(t *testing.T) {
+		s := begin(t).perform("fail n2 close crash 1", entry)
+		s.node("n2").disk.fail = nil
+		returns(s.perform("fail n2 delete enospc", "start n2", "run", newTerm, "wait 2s n2", "crash n2"))
+	})
+	t.Run("a crash before the term is stored", func(t *testing.T) {
+		s := begin(t).perform("deliver n3 n2 append term=4 prev=9@2 10@3", "fail n2 set crash 2", newTerm)
+		if s.node("n2").raft != nil {
+			t.Fatal("the server has not crashed")
+		}
+		returns(s)
+	})
+}
+
 // unluckyJournal can't read the snapshot whose only command is the damaged one.
 type unluckyJournal struct {
 	*journal
@@ -426,21 +465,24 @@ func (j unluckyJournal) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// In an idle cluster, a restore that no majority gets ends at the same index as the next leader's
-// snapshot. The log then fits both, but only the leader's has the cluster's state.
+// A restore that no majority gets ends at the same index as the next leader's snapshot, or above it
+// if its leader had uncommitted entries. Only the next leader's snapshot has the cluster's state.
 func TestDamagedSnapshotDoesNotReviveAFailedRestore(t *testing.T) {
-	s, damaged := newStage(t), ""
-	s.newFSM = func(n *simNode) FSM { return unluckyJournal{n.fsm, &damaged} }
-	s.perform("option trailing=100", "cluster 3", "lead n1", "apply n1 a", "wait 100ms n1", "cut n1", "restore n1 abandoned")
-	s.expect("applied=[a b]", "lead n2", "heal", "wait 3s n2", "apply n2 b", "wait 200ms n2", "status n1")
-	damaged = "a"
-	s.expect("the snapshot is damaged", "crash n1", "start n1")
+	for _, uncommitted := range [][]string{nil, {"apply n1 u"}} {
+		s, damaged := newStage(t), ""
+		s.newFSM = func(n *simNode) FSM { return unluckyJournal{n.fsm, &damaged} }
+		s.perform("option trailing=100", "cluster 3", "lead n1", "apply n1 a", "wait 100ms n1", "cut n1")
+		s.perform(uncommitted...).perform("restore n1 abandoned")
+		s.expect("applied=[a b]", "lead n2", "heal", "wait 3s n2", "apply n2 b", "wait 200ms n2", "status n1")
+		damaged = "a"
+		s.expect("the snapshot is damaged", "crash n1", "start n1")
 
-	// The FSM may keep its state, so a recovery must not even begin with the abandoned one.
-	n, fsm, alone := s.node("n1"), new(journal), Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
-	err := RecoverCluster(s.conf(n.id), unluckyJournal{fsm, &damaged}, n.disk, n.disk, n.disk, simTransport{n}, alone)
-	if !errors.Is(err, errNoUsableSnapshot) || len(fsm.cmds) > 0 {
-		t.Errorf("the recovery has applied %v, and returns %v; want only a refusal", fsm.cmds, err)
+		// The FSM may keep its state, so a recovery must not even begin with the abandoned one.
+		n, fsm, alone := s.node("n1"), new(journal), Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
+		err := RecoverCluster(s.conf(n.id), unluckyJournal{fsm, &damaged}, n.disk, n.disk, n.disk, simTransport{n}, alone)
+		if !errors.Is(err, errNoUsableSnapshot) || len(fsm.cmds) > 0 {
+			t.Errorf("after %q, the recovery has applied %v, and returns %v; want only a refusal", uncommitted, fsm.cmds, err)
+		}
 	}
 }
 
