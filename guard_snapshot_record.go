@@ -47,8 +47,8 @@ import (
 //   - "marks A B C D N": the facts about a forked history (R39), with 0@0 for no entry. A is known
 //     to be committed. B is the last committed entry, if a leader contradicts it. While an older
 //     snapshot of the leader replaces the current one, C and D are the last entries of the current
-//     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of that of the
-//     leader of term N.
+//     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of the leader's,
+//     unless the stored term has risen above N.
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
 //     NoSnapshotRestoreOnStart may have applied them, and needs a snapshot.
 //   - "blank E": a recovery has made this snapshot of a server without data. Releases 6 and 7 keep

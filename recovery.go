@@ -64,6 +64,9 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	if err != nil {
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
+	if err := checkLogIsOwn(stable, snaps); err != nil {
+		return RecoveryPlan{}, err
+	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
 	meta, err := newestSnapshot(usableSnapshotStore{watched, stable, logs, nil}, logger, false)
 	if err != nil {
@@ -156,6 +159,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	// A store that rejects the key has no such record.
 	if record, _ := loadSnapshotRecord(stable); record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
+	}
+	if err := checkLogIsOwn(stable, snaps); err != nil {
+		return err
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
@@ -367,6 +373,30 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 			}
 		}
 		lo += uint64(len(entries))
+	}
+	return nil
+}
+
+var errUnfinishedCopy = errors.New("this server was stopped while it gave up the state of a failed restore or recovery, " +
+	"so its log does not belong to its snapshot: start it once, which needs no leader, and stop it again")
+
+// checkLogIsOwn returns an error if the stored log is an unfinished copy of a leader's, which the
+// next start would discard (R39).
+func checkLogIsOwn(stable StableStore, snaps SnapshotStore) error {
+	record, _ := loadSnapshotRecord(stable) // a store that rejects the key has no such record
+	if record.history.replacedSnapshot.index == 0 {
+		return nil
+	}
+	term, err := keysOf(stable).Term()
+	if err != nil {
+		return fmt.Errorf("failed to read current term: %w", err)
+	}
+	list, err := listSnapshots(snaps)
+	if err != nil {
+		return fmt.Errorf("failed to list snapshots: %w", err)
+	}
+	if _, _, isUnfinishedCopy := record.usableAtStart(list, term); isUnfinishedCopy {
+		return errUnfinishedCopy
 	}
 	return nil
 }

@@ -450,6 +450,28 @@ func TestUnfinishedCopyIsDiscardedAfterANewTerm(t *testing.T) {
 	})
 }
 
+// A recovery must not continue the server's own snapshot with the leader's entries.
+func TestRecoveryRefusesAnUnfinishedCopy(t *testing.T) {
+	const older = "deliver n3 n2 snapshot term=4 last=9@2 older"
+	s := newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
+	s.perform("fail n2 close crash 1", "deliver n3 n2 append term=4 prev=9@2 10@4")
+	n, alone := s.node("n2"), Configuration{[]Server{{Voter, "n2", addrOf("n2")}}}
+	n.disk.fail = nil
+	recoverWith := func(fsm FSM) error {
+		return RecoverCluster(s.conf(n.id), fsm, n.disk, n.disk, n.disk, simTransport{n}, alone)
+	}
+	for _, fsm := range []FSM{new(journal), nil} {
+		if err := recoverWith(fsm); !errors.Is(err, errUnfinishedCopy) {
+			t.Fatalf("the recovery with the FSM %T returns %v; want a refusal", fsm, err)
+		}
+	}
+	s.perform("start n2", "run", "crash n2")
+	fsm := new(journal)
+	if err := recoverWith(fsm); err != nil || !slices.Equal(fsm.cmds, []string{"own"}) {
+		t.Errorf("after a start, the recovery applies %v, and returns %v; want only the server's own state", fsm.cmds, err)
+	}
+}
+
 // unluckyJournal can't read the snapshot whose only command is the damaged one.
 type unluckyJournal struct {
 	*journal
