@@ -39,6 +39,7 @@ type legacyPeer struct {
 	term      uint64
 	leader    serverRef
 	end       entryID // the last entry of the log
+	dropped   entryID // the last entry that an installed snapshot has deleted since the start
 	snap      entryID
 	commit    uint64
 	applied   uint64
@@ -65,7 +66,7 @@ func (p *legacyPeer) start() {
 	p.term = p.disk.numbers[string(keyCurrentTerm)]
 	p.state, p.leader, p.asked = Follower, serverRef{}, false
 	p.commit, p.applied, p.snap, p.end, p.handled = 0, 0, entryID{}, entryID{}, entryID{}
-	p.committed, p.newest = configEntry{}, configEntry{}
+	p.committed, p.newest, p.dropped = configEntry{}, configEntry{}, entryID{}
 	p.contact = time.Time{}
 	p.fsm = &simFSM{}
 	if n := len(p.disk.snaps); n > 0 {
@@ -308,6 +309,12 @@ func (p *legacyPeer) last() entryID {
 	return p.end
 }
 
+// isUpToDate reports whether a candidate's log is recent enough for a vote. hashicorp/raft remembers
+// the end of its log although it has installed an older snapshot, and deleted that log.
+func (p *legacyPeer) isUpToDate(candidate entryID) bool {
+	return candidate.atLeast(p.last()) && candidate.atLeast(p.dropped)
+}
+
 // receive takes a request from another server.
 func (p *legacyPeer) receive(cmd any, payload []byte, reply func(any, error)) {
 	if !p.up {
@@ -361,7 +368,7 @@ func (p *legacyPeer) handlePreVote(req *RequestPreVoteRequest, answer func(any, 
 	if configured && s.Suffrage != Voter {
 		return
 	}
-	resp.Granted = entryID{req.LastLogIndex, req.LastLogTerm}.atLeast(p.last())
+	resp.Granted = p.isUpToDate(entryID{req.LastLogIndex, req.LastLogTerm})
 }
 
 func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(any, error)) {
@@ -390,7 +397,7 @@ func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(any, error)
 		resp.Granted = bytes.Equal(cand, req.Addr)
 		return
 	}
-	if !(entryID{req.LastLogIndex, req.LastLogTerm}).atLeast(p.last()) {
+	if !p.isUpToDate(entryID{req.LastLogIndex, req.LastLogTerm}) {
 		return
 	}
 	_ = p.disk.SetUint64(keyLastVoteTerm, req.Term)
@@ -530,6 +537,9 @@ func (p *legacyPeer) handleInstall(req *InstallSnapshotRequest, payload []byte, 
 	p.committed, p.newest = config, config
 	if n := len(p.disk.entries); n > 0 {
 		_ = p.disk.DeleteRange(p.disk.first, p.disk.first+uint64(n)-1)
+	}
+	if p.end.atLeast(p.dropped) {
+		p.dropped = p.end
 	}
 	p.end = entryID{}
 	resp.Success = true
