@@ -282,7 +282,7 @@ func (c *checker) step(v *view) {
 }
 
 func (c *checker) stepConfirmed(v *view, b *book) {
-	if v.hasStartedOver && len(c.commands) == 0 {
+	if v.hasStartedOver && !c.hasCommandUpTo(max(b.commit, b.kept)) {
 		b.applied, b.commit, b.kept = min(b.applied, v.applied), min(b.commit, v.commit), min(b.kept, v.durable)
 	}
 	if v.forgetful && v.applied < b.applied {
@@ -311,6 +311,16 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 		b.applied, c.shown = v.applied, max(c.shown, min(v.applied, c.last()))
 	}
 	b.proceeds = b.commit
+}
+
+// hasCommandUpTo reports whether a command is committed at the index, or below.
+func (c *checker) hasCommandUpTo(index uint64) bool {
+	for _, at := range c.commands {
+		if at <= index {
+			return true
+		}
+	}
+	return false
 }
 
 // stepUnconfirmed checks a server whose snapshot may come from a Restore call that is not committed
