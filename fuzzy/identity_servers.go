@@ -3,6 +3,7 @@ package fuzzy
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,6 +51,15 @@ type site struct {
 type place struct {
 	addr raft.ServerAddress
 	list []raft.ServerAddress // the argument of JoinCluster; nil if the cluster was bootstrapped
+}
+
+// movedTo returns the settings with another address, which JoinCluster needs in the list too.
+func (p place) movedTo(addr raft.ServerAddress) place {
+	list := slices.Clone(p.list)
+	if i := slices.Index(list, p.addr); i >= 0 {
+		list[i] = addr
+	}
+	return place{addr, list}
 }
 
 // version is the software that a server runs.

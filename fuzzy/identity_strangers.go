@@ -120,9 +120,9 @@ func (s *strangers) repairMoves(l *lineage) {
 // until it has stored that address, and then moves again.
 func (s *strangers) catchUpAt(srv *server, listed raft.ServerAddress) {
 	s.note(movedBack, srv, listed)
-	home := srv.addr
+	home := srv.place
 	lender, _ := s.routes.Load(listed)
-	srv.addr = listed
+	srv.place = home.movedTo(listed)
 	s.start(srv)
 	s.await(func() error {
 		knowsAddress := srv.transport.addressOf(srv.id) == listed
@@ -131,7 +131,7 @@ func (s *strangers) catchUpAt(srv *server, listed raft.ServerAddress) {
 		}
 		return nil
 	})
-	srv.addr = home
+	srv.place = home
 	s.start(srv)
 	s.routes.Store(listed, lender)
 }

@@ -28,7 +28,7 @@ const (
 	staged            event = "AddServer"
 	moved             event = "move"
 	readdressed       event = "AddVoter for a move"
-	movedBack         event = "return to the configured address for lack of a leader"
+	movedBack         event = "return to the configured address"
 	bootedInPlace     event = "boot of a discarded machine at its old address"
 	bootedElsewhere   event = "boot of a discarded machine at another address"
 	twinExamined      event = "search that reaches a discarded machine"
