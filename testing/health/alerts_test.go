@@ -270,6 +270,9 @@ func changeCauses(l *healthlab.Lab) {
 			f(l, s)
 		}
 	}
+	// The causes change between two scrapes. When the links return, the followers get the former
+	// leader's delayed requests, and name it until they have elected another.
+	time.Sleep(500 * time.Millisecond)
 	each(cut.Cause)
 	each(full.Cause)
 	l.Run(45 * time.Second)
