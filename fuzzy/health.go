@@ -80,7 +80,7 @@ func tryVerdicts(l *healthlab.Lab, rng *rand.Rand, note func(event, *healthlab.S
 			})
 		}
 		l.Run(healthlab.Lasting)
-		v, s := l.Ask(), anyMember()
+		v, s := l.AskOnceDiagnosed(), anyMember()
 		note(verdictEvent(v.Health), s)
 		if err := l.CheckWrites(v); err != nil {
 			return err
@@ -88,7 +88,7 @@ func tryVerdicts(l *healthlab.Lab, rng *rand.Rand, note func(event, *healthlab.S
 		if err := l.CheckWell(v); err != nil {
 			return err
 		}
-		if v = l.Ask(); v.Restart[s.ID] {
+		if v = l.AskOnceDiagnosed(); v.Restart[s.ID] {
 			note(allowedRestart, s)
 		}
 		if err := l.CheckRestart(v, s); err != nil {

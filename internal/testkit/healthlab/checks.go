@@ -29,6 +29,30 @@ type Verdict struct {
 	Text    string // the whole report
 }
 
+// AskOnceDiagnosed returns a verdict after each new leader has had the time to notice a line that
+// drops large packets: its first request must time out, and the next ones fail for ten seconds.
+func (l *Lab) AskOnceDiagnosed() Verdict {
+	dropsPackets := slices.ContainsFunc(l.Members, func(s *Server) bool { return s.dropsLargePackets.Load() })
+	for end := time.Now().Add(2 * time.Minute); ; l.Run(time.Second) {
+		v := l.Ask() // takes time, in which a leader may be elected
+		if !dropsPackets || !l.hasLeaderNewerThan(20*time.Second) || time.Now().After(end) {
+			return v
+		}
+	}
+}
+
+// hasLeaderNewerThan reports whether a group's leader was elected within the given time.
+func (l *Lab) hasLeaderNewerThan(d time.Duration) bool {
+	for _, group := range l.groups {
+		for _, s := range l.Members {
+			if n := s.nodeOf(group); n != nil && n.State() == raft.Leader && time.Since(n.Status().Leader.Since) < d {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Ask returns the verdict of the moment.
 func (l *Lab) Ask() Verdict {
 	v := Verdict{Restart: map[string]bool{}}
