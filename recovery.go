@@ -64,7 +64,10 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	if err != nil {
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
-	if err := checkLogIsOwn(stable, snaps); err != nil {
+	switch err := checkLogIsOwn(stable, snaps); {
+	case errors.Is(err, errUnfinishedCopy):
+		logs = new(InmemStore) // the plan is that after the next start
+	case err != nil:
 		return RecoveryPlan{}, err
 	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
@@ -150,6 +153,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
+	if err := checkLogIsOwn(stable, snaps); err != nil {
+		return err
+	}
 	if fsm == nil {
 		return recoverInLog(conf, logs, stable, snaps, trans, configuration)
 	}
@@ -159,9 +165,6 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	// A store that rejects the key has no such record.
 	if record, _ := loadSnapshotRecord(stable); record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
-	}
-	if err := checkLogIsOwn(stable, snaps); err != nil {
-		return err
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()

@@ -457,6 +457,9 @@ func TestRecoveryRefusesAnUnfinishedCopy(t *testing.T) {
 	s.perform("fail n2 close crash 1", "deliver n3 n2 append term=4 prev=9@2 10@4")
 	n, alone := s.node("n2"), Configuration{[]Server{{Voter, "n2", addrOf("n2")}}}
 	n.disk.fail = nil
+	if plan, err := PlanRecovery(n.disk, n.disk, n.disk, simTransport{n}); err != nil || plan.LastIndex != 9 || plan.LastTerm != 3 {
+		t.Errorf("the plan ends at %d@%d (%v); want 9@3, as after a start", plan.LastIndex, plan.LastTerm, err)
+	}
 	recoverWith := func(fsm FSM) error {
 		return RecoverCluster(s.conf(n.id), fsm, n.disk, n.disk, n.disk, simTransport{n}, alone)
 	}
