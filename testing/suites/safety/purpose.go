@@ -142,6 +142,10 @@ var excuses = []excuse{
 		reason: "without a majority for one list, nobody can tell which list is the wrong one",
 	},
 	{
+		symptoms: "voters-differ", history: ` fewkeys .*outlivealone:`, circumstance: words.ListInMinority,
+		reason: "the same holds if, without cluster IDs, logs that began alone seem to end with the survivor's snapshot",
+	},
+	{
 		symptoms: "voters-differ", history: `(plainnet|hashicorp).*` + wrongList,
 		reason: "the transport or hashicorp/raft lacks the field by which a leader learns a follower's list",
 	},
