@@ -52,7 +52,7 @@ jobs:
           - { part: fuzzy }
           - { part: identity, size: SOAKHISTORIES=1000 }
           - { part: restores }
-          - { part: hosts, size: SOAKHISTORIES=1000 }
+          - { part: hosts }
           - { part: health }
           - { part: sweep }
           - { part: endure }
@@ -64,7 +64,7 @@ jobs:
           - { part: snapshot, size: SOAKSNAPSHOT=5120 }
           - { part: wordsize, require: wordsize }
           - { part: load, require: load }
-          - { part: services }
+          - { part: services, size: SOAKPROCESSES=100 SOAKKILLS=500 }
           - { part: disks, root: true, require: mount disks mkfs.ext4 }
           - { part: fuzz, size: SOAKTIME=5m }
           - { part: groups }
