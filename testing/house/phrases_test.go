@@ -17,7 +17,7 @@ import (
 var readers = strings.Fields(`
 	compare.absenceOf health.IsStarting hostcall.AreHosts transport.refused
 	phrase.IsOtherCluster phrase.IsUnknownKind phrase.handshakeEnds vfs.WithUnreadableAdvice
-	raft.classifyRefusal raft.forwarding.rejectCommand raft.isApartUntilAdded
+	raft.classifyRefusal raft.forwarding.rejectCommand raft.forwarding.settleCommands raft.isApartUntilAdded
 	raft.isRemoteNoSpaceError raftgroups.faultsOf raftgroups.isRoutine
 	raftadmin.Server.hasLostSnapshot raftadmin.Server.lostLogFileError raftadmin.advisesStart
 	raftadmin.clusterView.describeRefusedVersion raftadmin.hostsReport.readPhrases
