@@ -114,7 +114,7 @@ type historyRecord struct {
 
 	// During a state replacement, replacedSnapshot is the last entry of this server's own snapshot,
 	// and replacingSnapshot is that of the leader's older snapshot. While unfinishedCopyTerm is not
-	// 0, the stored log is an unfinished copy of the leader's, and this server's term is no higher.
+	// 0, the stored log is an unfinished copy of the leader's. It then follows this server's term.
 	replacedSnapshot, replacingSnapshot entryID
 	unfinishedCopyTerm                  uint64
 

@@ -66,7 +66,7 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	}
 	switch err := checkLogIsOwn(stable, snaps); {
 	case errors.Is(err, errUnfinishedCopy):
-		logs = new(InmemStore) // the plan is that after the next start
+		logs = new(InmemStore) // the next start discards the stored log
 	case err != nil:
 		return RecoveryPlan{}, err
 	}
