@@ -476,8 +476,13 @@ func (g *historyGuard) startOver() {
 func (m historyRecord) settled(base uint64) historyRecord {
 	m.disputed = entryID{}
 	if m.unfinishedCopyTerm != 0 || m.replacingSnapshot.index != base {
-		m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
+		return m.withoutReplacement()
 	}
+	return m
+}
+
+func (m historyRecord) withoutReplacement() historyRecord {
+	m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
 	return m
 }
 
@@ -655,8 +660,7 @@ func (g *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 		g.stateReplacement.advance(leader, isStoreFailing)
 	case m.replacedSnapshot.index == 0:
 	case g.log.snapshotEnd.atLeast(m.replacedSnapshot):
-		m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
-		g.setPersistent(m)
+		g.setPersistent(m.withoutReplacement())
 	}
 }
 

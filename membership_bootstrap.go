@@ -128,6 +128,10 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 	if err := ValidateConfig(conf); err != nil {
 		return Configuration{}, err
 	}
+	logs, err := withoutUnfinishedCopy(logs, stable, snaps)
+	if err != nil {
+		return Configuration{}, err
+	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	usableAtStart := usableSnapshotStore{&watchedSnapshots{SnapshotStore: snaps}, stable, logs, nil}
 	if own.NoSnapshotRestoreOnStart {

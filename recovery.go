@@ -64,10 +64,8 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	if err != nil {
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
-	switch err := checkLogIsOwn(stable, snaps); {
-	case errors.Is(err, errUnfinishedCopy):
-		logs = new(InmemStore) // the next start discards the stored log
-	case err != nil:
+	logs, err = withoutUnfinishedCopy(logs, stable, snaps)
+	if err != nil {
 		return RecoveryPlan{}, err
 	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
@@ -119,8 +117,8 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 //
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and
 // deletes the log once the snapshot is durable. An error before that point leaves the stores as
-// they were. If only the deletion fails, the recovery is still complete. An interrupted recovery
-// can safely be repeated.
+// they were, except for entries that a start would discard too. If only the deletion fails, the
+// recovery is still complete. An interrupted recovery can safely be repeated.
 //
 // fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
 // however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
@@ -153,7 +151,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
-	if err := checkLogIsOwn(stable, snaps); err != nil {
+	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
 		return err
 	}
 	if fsm == nil {
@@ -380,28 +378,52 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 	return nil
 }
 
-var errUnfinishedCopy = errors.New("this server was stopped while it gave up the state of a failed restore or recovery, " +
-	"so its log does not belong to its snapshot: start it once, which needs no leader, and stop it again")
-
-// checkLogIsOwn returns an error if the stored log is an unfinished copy of a leader's, which the
-// next start would discard (R39).
-func checkLogIsOwn(stable StableStore, snaps SnapshotStore) error {
+// hasUnfinishedCopy reports whether the stored log is an unfinished copy of a leader's. Such a log
+// does not belong to the server's snapshot, so a start discards it (R39).
+func hasUnfinishedCopy(stable StableStore, snaps SnapshotStore) (bool, error) {
 	record, _ := loadSnapshotRecord(stable) // a store that rejects the key has no such record
 	if record.history.replacedSnapshot.index == 0 {
-		return nil
+		return false, nil
 	}
 	term, err := keysOf(stable).Term()
 	if err != nil {
-		return fmt.Errorf("failed to read current term: %w", err)
+		return false, fmt.Errorf("failed to read current term: %w", err)
 	}
 	list, err := listSnapshots(snaps)
 	if err != nil {
-		return fmt.Errorf("failed to list snapshots: %w", err)
+		return false, fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	if _, _, isUnfinishedCopy := record.usableAtStart(list, term); isUnfinishedCopy {
-		return errUnfinishedCopy
+	_, _, isUnfinishedCopy := record.usableAtStart(list, term)
+	return isUnfinishedCopy, nil
+}
+
+// withoutUnfinishedCopy returns the log that a start would use. GetConfiguration's stable may be nil.
+func withoutUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) (LogStore, error) {
+	if stable == nil {
+		return logs, nil
 	}
-	return nil
+	isCopy, err := hasUnfinishedCopy(stable, snaps)
+	if isCopy {
+		return new(InmemStore), nil
+	}
+	return logs, err
+}
+
+// discardUnfinishedCopy deletes an unfinished copy, as a start would. It then clears the record of
+// the copy, for which a start would otherwise take the entries that are appended next.
+func discardUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) error {
+	if isCopy, err := hasUnfinishedCopy(stable, snaps); !isCopy {
+		return err
+	}
+	if err := deleteLog(logs); err != nil {
+		return err
+	}
+	record, err := loadSnapshotRecord(stable)
+	if err != nil {
+		return err
+	}
+	record.history = record.history.withoutReplacement()
+	return record.save(stable)
 }
 
 // checkRecovered returns an error if a damaged snapshot is newer than the state from which a

@@ -339,9 +339,9 @@ func (j pickyJournal) Restore(rc io.ReadCloser) error {
 }
 
 // beginStateReplacement gives n2 the unconfirmed base 9@3, and then the older snapshot of the next
-// leader.
-func (s *stage) beginStateReplacement() *stage {
-	const older = "deliver n3 n2 snapshot term=4 last=5@2 older"
+// leader, which ends at the entry last.
+func (s *stage) beginStateReplacement(last string) *stage {
+	older := "deliver n3 n2 snapshot term=4 last=" + last + " older"
 	s.perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
 	if s.node("n2").raft.historyGuard.stateReplacement == nil {
 		s.t.Fatalf("no state replacement has begun:\n%s", &s.log)
@@ -356,7 +356,7 @@ func TestFailedStateReplacementReturnsToTheFormerBase(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			s, isRefusing := newStage(t), false
 			s.newFSM = func(n *simNode) FSM { return pickyJournal{n.fsm, &isRefusing} }
-			s.beginStateReplacement()
+			s.beginStateReplacement("5@2")
 			if isRefusing = fault == "FSM"; !isRefusing {
 				s.perform(fault)
 			}
@@ -371,7 +371,7 @@ func TestFailedStateReplacementReturnsToTheFormerBase(t *testing.T) {
 }
 
 func TestSnapshotOlderThanReplacedBaseIsRefused(t *testing.T) {
-	s := newStage(t).beginStateReplacement()
+	s := newStage(t).beginStateReplacement("5@2")
 	s.expect("ok term=4 last=6", completeReplacement)
 	s.expect("last=6@4 durable=6 commit=5 applied=[older]", "deliver n1 n2 snapshot term=5 last=8@2 x", "status n2")
 	s.expect("applied=[y]", "deliver n1 n2 snapshot term=5 last=12@5 y", "status n2")
@@ -386,7 +386,7 @@ func TestStartDoesNotFallBackToAReplacedSnapshot(t *testing.T) {
 	} {
 		s, isRefusing := newStage(t), false
 		s.newFSM = func(n *simNode) FSM { return pickyJournal{n.fsm, &isRefusing} }
-		s.beginStateReplacement().expect("ok term=4 last=6", completeReplacement)
+		s.beginStateReplacement("5@2").expect("ok term=4 last=6", completeReplacement)
 		s.node("n2").disk.isRoomy, isRefusing = isRoomy, true
 		s.expect("n2→n3 error: ", "deliver n3 n2 snapshot term=4 last=12@4 newer")
 		isRefusing = false
@@ -398,7 +398,7 @@ func TestStartDoesNotFallBackToAReplacedSnapshot(t *testing.T) {
 // the replacement is over, even if the store has renamed that snapshot.
 func TestReturnFromAStateReplacementSurvivesASecondCrash(t *testing.T) {
 	for _, crash := range []string{"fail n2 delete crash 1", "fail n2 set crash 2"} {
-		s := newStage(t).beginStateReplacement()
+		s := newStage(t).beginStateReplacement("5@2")
 		disk := s.node("n2").disk
 		for _, lines := range [][]string{{"fail n2 close crash 1", completeReplacement}, {crash, "start n2", "run"}} {
 			if s.perform(lines...); s.node("n2").raft != nil {
@@ -415,12 +415,11 @@ func TestReturnFromAStateReplacementSurvivesASecondCrash(t *testing.T) {
 // this server has reached beside an unfinished copy must not count.
 func TestUnfinishedCopyIsDiscardedAfterANewTerm(t *testing.T) {
 	const (
-		older   = "deliver n3 n2 snapshot term=4 last=9@2 older" // the copy would fit n2's own snapshot too
 		entry   = "deliver n3 n2 append term=4 prev=9@2 10@4"
 		newTerm = "deliver n3 n2 append term=5 prev=0@0"
 	)
 	begin := func(t *testing.T) *stage {
-		return newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
+		return newStage(t).beginStateReplacement("9@2") // the copy would fit n2's own snapshot too
 	}
 	returns := func(s *stage) {
 		s.node("n2").disk.fail = nil
@@ -450,29 +449,63 @@ func TestUnfinishedCopyIsDiscardedAfterANewTerm(t *testing.T) {
 	})
 }
 
-// A recovery must not continue the server's own snapshot with the leader's entries.
-func TestRecoveryRefusesAnUnfinishedCopy(t *testing.T) {
-	const older = "deliver n3 n2 snapshot term=4 last=9@2 older"
-	s := newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
-	s.perform("fail n2 close crash 1", "deliver n3 n2 append term=4 prev=9@2 10@4")
-	n, alone := s.node("n2"), Configuration{[]Server{{Voter, "n2", addrOf("n2")}}}
-	n.disk.fail = nil
-	if plan, err := PlanRecovery(n.disk, n.disk, n.disk, simTransport{n}); err != nil || plan.LastIndex != 9 || plan.LastTerm != 3 {
-		t.Errorf("the plan ends at %d@%d (%v); want 9@3, as after a start", plan.LastIndex, plan.LastTerm, err)
+// A recovery must not continue the server's own snapshot with the leader's entries, and the next
+// start must not take the recovery's entry for one of them. The recovery fails at each of its writes
+// in turn, and is then repeated.
+func TestRecoveryDiscardsAnUnfinishedCopy(t *testing.T) {
+	alone := Configuration{[]Server{{Voter, "n2", addrOf("n2")}}}
+	for name, newFSM := range map[string]func() FSM{
+		"with an FSM":    func() FSM { return new(journal) },
+		"without an FSM": func() FSM { return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for good, hasFailed := 0, true; hasFailed; good++ {
+				s := newStage(t).stopWithUnfinishedCopy()
+				n, writes := s.node("n2"), 0
+				run := func() error {
+					return RecoverCluster(s.conf(n.id), newFSM(), n.disk, n.disk, n.disk, simTransport{n}, alone)
+				}
+				n.disk.fail = func(string) error {
+					if writes++; writes > good {
+						return syscall.EIO
+					}
+					return nil
+				}
+				err := run()
+				n.disk.fail, hasFailed = nil, writes > good
+				if err != nil && hasFailed {
+					err = run()
+				}
+				must(t, err)
+				s.perform("start n2", "run", "wait 5s n2", "run")
+				if n.raft.state != Leader || !slices.Equal(n.fsm.cmds, []string{"own"}) {
+					t.Fatalf("after %d good writes the server is a %v with %v; want a leader with only its own state",
+						good, n.raft.state, n.fsm.cmds)
+				}
+			}
+		})
 	}
-	recoverWith := func(fsm FSM) error {
-		return RecoverCluster(s.conf(n.id), fsm, n.disk, n.disk, n.disk, simTransport{n}, alone)
+}
+
+func TestStoppedServerIsReadWithoutAnUnfinishedCopy(t *testing.T) {
+	s := newStage(t).stopWithUnfinishedCopy()
+	n := s.node("n2")
+	own, err := PlanRecovery(n.disk, n.disk, n.disk, simTransport{n})
+	if err != nil || own.LastIndex != 9 || own.LastTerm != 3 {
+		t.Errorf("the plan ends at %d@%d (%v); want 9@3, as after a start", own.LastIndex, own.LastTerm, err)
 	}
-	for _, fsm := range []FSM{new(journal), nil} {
-		if err := recoverWith(fsm); !errors.Is(err, errUnfinishedCopy) {
-			t.Fatalf("the recovery with the FSM %T returns %v; want a refusal", fsm, err)
-		}
+	other := Configuration{[]Server{{Voter, "n3", addrOf("n3")}}}
+	must(t, n.disk.StoreLog(&Log{Index: 11, Term: 4, Type: LogConfiguration, Data: EncodeConfiguration(other)}))
+	got, err := GetConfiguration(s.conf(n.id), nil, n.disk, n.disk, n.disk, simTransport{n})
+	if err != nil || memberText(got) != memberText(own.Configuration) {
+		t.Errorf("the configuration is %s (%v); want the snapshot's, %s", memberText(got), err, memberText(own.Configuration))
 	}
-	s.perform("start n2", "run", "crash n2")
-	fsm := new(journal)
-	if err := recoverWith(fsm); err != nil || !slices.Equal(fsm.cmds, []string{"own"}) {
-		t.Errorf("after a start, the recovery applies %v, and returns %v; want only the server's own state", fsm.cmds, err)
-	}
+}
+
+// stopWithUnfinishedCopy crashes n2 with a copy of the leader's log that would fit its own snapshot
+// too.
+func (s *stage) stopWithUnfinishedCopy() *stage {
+	return s.beginStateReplacement("9@2").perform("fail n2 close crash 1", "deliver n3 n2 append term=4 prev=9@2 10@4")
 }
 
 // unluckyJournal can't read the snapshot whose only command is the damaged one.
@@ -561,7 +594,7 @@ func TestSoleVoterThatFollowedDoesNotRepeatItsSnapshot(t *testing.T) {
 }
 
 func TestOnlyAnotherSnapshotEndsAStateReplacement(t *testing.T) {
-	s := newStage(t).beginStateReplacement()
+	s := newStage(t).beginStateReplacement("5@2")
 	s.expect("last=5@2", "deliver n3 n2 snapshot term=4 last=5@2 older", "status n2")
 	s.expect("last=9@3 durable=9 commit=9 applied=[own]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")
 	s.expect("applied=[newer]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")
@@ -1315,6 +1348,15 @@ func TestGetConfigurationWithoutState(t *testing.T) {
 	c, err := GetConfiguration(testConfig(), nil, d, d, d.snaps(t), addrTransport{})
 	if err != nil || c.Servers != nil {
 		t.Errorf("got configuration %v and error %v, want neither", c, err)
+	}
+}
+
+func TestGetConfigurationWithoutAStableStore(t *testing.T) {
+	d := newOffline()
+	d.snapshot(t, 3, 1, "a b", 3)
+	c, err := GetConfiguration(testConfig(), nil, d, nil, d.snaps(t), addrTransport{})
+	if err != nil || memberText(c) != "a b" {
+		t.Errorf("got configuration %v and error %v, want servers a and b", c, err)
 	}
 }
 
