@@ -151,9 +151,6 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
-	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
-		return err
-	}
 	if fsm == nil {
 		return recoverInLog(conf, logs, stable, snaps, trans, configuration)
 	}
@@ -167,12 +164,16 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
 	unfinished := &unfinishedSnapshots{store: snaps}
-	usable := usableSnapshotStore{watched, stable, logs, unfinished}
-	last, err := replay(fsm, logs, usable, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
+	ownLog, err := withoutUnfinishedCopy(logs, stable, snaps)
+	if err != nil {
+		return err
+	}
+	usable := usableSnapshotStore{watched, stable, ownLog, unfinished}
+	last, err := replay(fsm, ownLog, usable, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
 	if err != nil {
 		return watched.explain(err)
 	}
-	hasNoData := storesHaveNoData(conf, logs, stable, snaps, last)
+	hasNoData := storesHaveNoData(conf, ownLog, stable, snaps, last)
 	if last.index == 0 {
 		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap
 		// entry, so that the leader sends the snapshot to empty servers.
@@ -180,6 +181,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	if err := checkRecovered(stable, snaps, last); err != nil {
 		return watched.explain(err)
+	}
+	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
+		return err
 	}
 	if err := raiseTerm(stable, last.term); err != nil {
 		return err
@@ -227,6 +231,9 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	}
 	plan, err := PlanRecovery(logs, stable, snaps, trans)
 	if err != nil {
+		return err
+	}
+	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
 		return err
 	}
 	isCurrent, err := logStoreEndsWith(logs, entryID{plan.LastIndex, plan.LastTerm})
@@ -409,8 +416,9 @@ func withoutUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStor
 	return logs, err
 }
 
-// discardUnfinishedCopy deletes an unfinished copy, as a start would. It then clears the record of
-// the copy, for which a start would otherwise take the entries that are appended next.
+// discardUnfinishedCopy deletes an unfinished copy, as a start would, and clears its record, or the
+// next start would discard the entries that follow. Call it once the server's snapshot has proved
+// usable, and before the term rises: a start keeps the copy after a higher term.
 func discardUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) error {
 	if isCopy, err := hasUnfinishedCopy(stable, snaps); !isCopy {
 		return err

@@ -477,13 +477,27 @@ func TestRecoveryDiscardsAnUnfinishedCopy(t *testing.T) {
 					err = run()
 				}
 				must(t, err)
-				s.perform("start n2", "run", "wait 5s n2", "run")
+				s.perform("crash n1", "crash n3", "start n2", "run", "wait 5s n2", "run")
 				if n.raft.state != Leader || !slices.Equal(n.fsm.cmds, []string{"own"}) {
-					t.Fatalf("after %d good writes the server is a %v with %v; want a leader with only its own state",
+					t.Fatalf("after %d good writes the server is a %v with %v; want it to lead alone with its own state",
 						good, n.raft.state, n.fsm.cmds)
 				}
 			}
 		})
+	}
+}
+
+// The copy may have the last instance of a committed entry, which continues an older snapshot.
+func TestFailedRecoveryKeepsAnUnfinishedCopy(t *testing.T) {
+	const older = "deliver n3 n2 snapshot term=4 last=5@2 older"
+	s := newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=2 last=6@2 good",
+		"deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older,
+		"fail n2 close crash 1", "deliver n3 n2 append term=4 prev=5@2 6@2 7@2 8@4")
+	n, damaged := s.node("n2"), "own"
+	fsm, alone := unluckyJournal{new(journal), &damaged}, Configuration{[]Server{{Voter, "n2", addrOf("n2")}}}
+	err := RecoverCluster(s.conf(n.id), fsm, n.disk, n.disk, n.disk, simTransport{n}, alone)
+	if !errors.Is(err, errOnlyCopy) || len(n.disk.entries) != 3 {
+		t.Errorf("the recovery returns %v, and leaves %d entries; want a refusal, and all 3", err, len(n.disk.entries))
 	}
 }
 
