@@ -4,12 +4,13 @@
 // injects faults:
 //
 //	go run ./testing/groups -groups 10000 idle
-//	go run ./testing/groups -groups 1000 write kill cut starve
+//	go run ./testing/groups -groups 1000 starve write kill cut
 //	go run ./testing/groups -groups 1000 -separate write
 //	go run ./testing/groups -groups 1000 -time 10m faults
 //	go run ./testing/groups -groups 1000 heap rolling
 //
-// The scenarios run in the order given, on the same cluster:
+// The scenarios run in the order given, on the same cluster. Put starve before kill and cut, or it
+// counts the leaders that move back to their host. These are the scenarios:
 //
 //	idle    processor time, memory and descriptors of each process
 //	write   the writes per second that 1,000 clients achieve
