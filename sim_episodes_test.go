@@ -412,7 +412,7 @@ func (s *sim) recoverSurvivors() {
 		return
 	}
 	s.count("recovery")
-	s.runUntil(time.Second, func() bool { return !slices.ContainsFunc(voters, s.isWriting) })
+	s.runUntil(time.Second, func() bool { return !slices.ContainsFunc(voters, s.isStoring) })
 	for _, sv := range s.servers {
 		s.retire(sv)
 	}
@@ -435,10 +435,11 @@ func (s *sim) recoverSurvivors() {
 	}
 }
 
-// isWriting reports whether a write to a server's disk is under way. A server that has just
-// installed a snapshot refuses a recovery until it has recorded that.
-func (s *sim) isWriting(sv *simServer) bool {
-	return s.up(sv) && sv.node.raft.writer.inFlightBatch != nil
+// isStoring reports whether a server is writing to its disk, or installing a snapshot. A recovery
+// may refuse such a server until its FSM has judged the snapshot, and the result is recorded.
+func (s *sim) isStoring(sv *simServer) bool {
+	r := sv.node.raft
+	return s.up(sv) && (r.writer.inFlightBatch != nil || r.incomingSnapshot != nil)
 }
 
 // recoverWith calls RecoverCluster, and replaces its random term by one that the seed determines.
