@@ -481,6 +481,7 @@ func (m historyRecord) settled(base uint64) historyRecord {
 	return m
 }
 
+// withoutReplacement returns the record without any trace of a state replacement.
 func (m historyRecord) withoutReplacement() historyRecord {
 	m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
 	return m

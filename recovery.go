@@ -224,7 +224,7 @@ const recoveryTermJump = termJump / 2
 // vote before the entry, so it cannot help elect another server in that term (R1). The entry must
 // not share its index and term with an entry on any other server. The new term is therefore far
 // beyond those of the lost servers. It is also randomized, in case another server is recovered too.
-// After a crash the server is either unchanged or recovered.
+// After a crash the server starts with either its former log or the recovered one.
 func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport, alone Configuration) error {
 	if len(alone.Servers) != 1 || alone.Servers[0].ID != conf.LocalID {
 		return fmt.Errorf("a recovery without an FSM needs a configuration whose only server is this one, %s", conf.LocalID)
@@ -404,7 +404,8 @@ func hasUnfinishedCopy(stable StableStore, snaps SnapshotStore) (bool, error) {
 	return isUnfinishedCopy, nil
 }
 
-// withoutUnfinishedCopy returns the log that a start would use. GetConfiguration's stable may be nil.
+// withoutUnfinishedCopy returns the log that a start would use: an empty one in place of an
+// unfinished copy. Without a stable store, which GetConfiguration allows, it returns logs.
 func withoutUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) (LogStore, error) {
 	if stable == nil {
 		return logs, nil
