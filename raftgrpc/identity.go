@@ -83,7 +83,7 @@ func (t *Transport) forgery(ctx context.Context, err error) error {
 		return nil
 	}
 	p, _ := peer.FromContext(ctx)
-	t.forged.log(t.logger.Error, "refused a request because of its sender's certificate", "peer", p, "error", err)
+	t.forged.log(t.logger.Error, "refused a request because of its sender's certificate", "peer", p.String(), "error", err)
 	return status.Error(codes.Unauthenticated, err.Error())
 }
 

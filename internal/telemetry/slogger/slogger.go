@@ -16,13 +16,19 @@ import (
 )
 
 // New returns an hclog.Logger that writes to the slog.Logger l.
-func New(l *slog.Logger) hclog.Logger { return &logger{out: l} }
+func New(l *slog.Logger) hclog.Logger {
+	return &logger{out: l, keys: []string{slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey}}
+}
 
 type logger struct {
 	out     *slog.Logger // the destination, which already carries the implied arguments
 	implied []any        // the arguments passed to With, for ImpliedArgs
+	keys    []string     // the keys that every line has: slog's own, and those of implied
 	name    string
 }
+
+// nameKey is the key of a logger's name.
+const nameKey = "logger"
 
 var levels = map[hclog.Level]slog.Level{
 	hclog.Trace: slog.LevelDebug - 4,
@@ -41,10 +47,26 @@ func (l *logger) write(level hclog.Level, msg string, args []any) {
 	runtime.Callers(3, caller[:])
 	r := slog.NewRecord(time.Now(), levels[level], msg, caller[0])
 	if l.name != "" {
-		r.Add("logger", l.name)
+		args = slices.Concat([]any{nameKey, l.name}, args)
 	}
-	r.Add(formatted(args)...)
+	attrs, _ := l.attrsOf(args)
+	r.AddAttrs(attrs...)
 	_ = l.out.Handler().Handle(context.Background(), r) // slog ignores handler errors too
+}
+
+// attrsOf converts hclog's arguments, and returns all keys of a line that has them. A key that the
+// line already has gets the suffix "-value". hclog reserves no key, whereas slog's handlers take
+// any attribute "time" for the timestamp, and many parsers refuse a repeated key.
+func (l *logger) attrsOf(args []any) (attrs []slog.Attr, keys []string) {
+	attrs, keys = slog.Group("", formatted(args)...).Value.Group(), slices.Clone(l.keys)
+	for i := range attrs {
+		a := &attrs[i]
+		for a.Key != "" && slices.Contains(keys, a.Key) { // slog inlines a group without a key
+			a.Key += "-value"
+		}
+		keys = append(keys, a.Key)
+	}
+	return attrs, keys
 }
 
 // formatted returns a copy of args in which each hclog.Format value is rendered as a string.
@@ -81,7 +103,8 @@ func (l *logger) IsError() bool { return l.logs(hclog.Error) }
 func (l *logger) ImpliedArgs() []any { return l.implied }
 
 func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{l.out.With(formatted(args)...), slices.Concat(l.implied, args), l.name}
+	attrs, keys := l.attrsOf(args)
+	return &logger{slog.New(l.out.Handler().WithAttrs(attrs)), slices.Concat(l.implied, args), keys, l.name}
 }
 
 func (l *logger) Name() string { return l.name }
@@ -94,7 +117,7 @@ func (l *logger) Named(name string) hclog.Logger {
 }
 
 func (l *logger) ResetNamed(name string) hclog.Logger {
-	return &logger{l.out, l.implied, name}
+	return &logger{l.out, l.implied, l.keys, name}
 }
 
 func (l *logger) SetLevel(hclog.Level) {}
