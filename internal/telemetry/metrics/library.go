@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"reflect"
+	"slices"
 	"time"
 
 	armon "github.com/armon/go-metrics"
@@ -28,7 +29,7 @@ type sink[L ~struct {
 }
 
 // library adapts one of the two metrics libraries. A service installs its sink in the library's
-// global instance.
+// global instance. The sink gets its own copy of each name, because some edit or extend it in place.
 type library[L ~struct {
 	Name  string
 	Value string
@@ -69,28 +70,28 @@ func (l *library[L, S]) installed() (none S) {
 func (l *library[L, S]) incrCounter(name []string, n float32, labels []Label) {
 	var none S
 	if m := l.installed(); m != none {
-		m.IncrCounterWithLabels(name, n, convert[L](labels))
+		m.IncrCounterWithLabels(slices.Clone(name), n, convert[L](labels))
 	}
 }
 
 func (l *library[L, S]) setGauge(name []string, value float32, labels []Label) {
 	var none S
 	if m := l.installed(); m != none {
-		m.SetGaugeWithLabels(name, value, convert[L](labels))
+		m.SetGaugeWithLabels(slices.Clone(name), value, convert[L](labels))
 	}
 }
 
 func (l *library[L, S]) addSample(name []string, value float32) {
 	var none S
 	if m := l.installed(); m != none {
-		m.AddSampleWithLabels(name, value, nil)
+		m.AddSampleWithLabels(slices.Clone(name), value, nil)
 	}
 }
 
 func (l *library[L, S]) measureSince(name []string, start time.Time, labels []Label) {
 	var none S
 	if m := l.installed(); m != none {
-		m.MeasureSinceWithLabels(name, start, convert[L](labels))
+		m.MeasureSinceWithLabels(slices.Clone(name), start, convert[L](labels))
 	}
 }
 

@@ -88,3 +88,40 @@ func checkEmits(t *testing.T, library string, emitted func() []string) {
 		}
 	}
 }
+
+// editingSink changes and extends each name in place, as the sinks for DogStatsD and statsd do.
+type editingSink struct{ armon.BlackholeSink }
+
+func edit(name []string) { _ = append(name[:copy(name, name[1:])], "a", "b") }
+
+func (*editingSink) IncrCounterWithLabels(name []string, _ float32, _ []armon.Label) { edit(name) }
+func (*editingSink) SetGaugeWithLabels(name []string, _ float32, _ []armon.Label)    { edit(name) }
+func (*editingSink) AddSampleWithLabels(name []string, _ float32, _ []armon.Label)   { edit(name) }
+
+// emitAll passes a name to each method of a library.
+func emitAll(l *library[armon.Label, *armon.Metrics], name []string) {
+	l.incrCounter(name, 1, nil)
+	l.setGauge(name, 1, nil)
+	l.addSample(name, 1)
+	l.measureSince(name, time.Time{}, nil)
+}
+
+func TestSinkMayEditAName(t *testing.T) {
+	m, err := armon.New(&armon.Config{FilterDefault: true, TimerGranularity: time.Millisecond}, new(editingSink))
+	if err != nil {
+		t.Fatal(err)
+	}
+	name := []string{"raft", "apply", "spare"}
+	emitAll(&library[armon.Label, *armon.Metrics]{global: func() *armon.Metrics { return m }}, name[:2])
+	if want := []string{"raft", "apply", "spare"}; !slices.Equal(name, want) {
+		t.Errorf("the sink has changed the caller's array to %q", name)
+	}
+}
+
+func TestNoAllocationWithoutASink(t *testing.T) {
+	unset := new(armon.Metrics)
+	l := &library[armon.Label, *armon.Metrics]{global: func() *armon.Metrics { return unset }, unset: unset}
+	if n := testing.AllocsPerRun(100, func() { emitAll(l, []string{"raft", "apply"}) }); n > 0 {
+		t.Errorf("four metrics cost %v allocations", n)
+	}
+}
