@@ -170,7 +170,7 @@ const (
 // inPieces returns the descriptor, with its handler, of a streaming gRPC method that receives one
 // large request in chunks and answers it.
 func inPieces[Request, Response any](name string, requests *wire.Kind[Request], responses *wire.Kind[Response]) *grpc.StreamDesc {
-	return &grpc.StreamDesc{StreamName: name, ClientStreams: true, Handler: func(srv any, s grpc.ServerStream) error {
+	handle := func(srv any, s grpc.ServerStream) error {
 		t := srv.(*Transport)
 		if _, err := t.caller(s.Context()); err != nil {
 			return err // refuse before buffering anything
@@ -193,7 +193,8 @@ func inPieces[Request, Response any](name string, requests *wire.Kind[Request], 
 		case <-r.ctx.Done():
 			return status.FromContextError(r.ctx.Err()).Err()
 		}
-	}}
+	}
+	return &grpc.StreamDesc{StreamName: name, ClientStreams: true, Handler: relayPanics(handle)}
 }
 
 // answerPieces reassembles a request from its chunks, passes it to the Raft node, and returns the

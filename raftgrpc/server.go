@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/panics"
 	"github.com/hashicorp/raft/raftgrpc/internal/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -32,12 +33,37 @@ var service = grpc.ServiceDesc{
 
 // These are the service's streaming methods.
 var (
-	pipelineMethod = &grpc.StreamDesc{StreamName: "AppendEntriesPipeline", Handler: servePipeline, ClientStreams: true, ServerStreams: true}
-	snapshotMethod = &grpc.StreamDesc{StreamName: "InstallSnapshot", Handler: serveSnapshot, ClientStreams: true}
+	pipelineMethod = &grpc.StreamDesc{StreamName: "AppendEntriesPipeline", Handler: relayPanics(servePipeline), ClientStreams: true, ServerStreams: true}
+	snapshotMethod = &grpc.StreamDesc{StreamName: "InstallSnapshot", Handler: relayPanics(serveSnapshot), ClientStreams: true}
 	piecesMethod   = inPieces("AppendEntriesChunked", wire.AppendEntriesRequest, wire.AppendEntriesResponse)
-	chunkedMethod  = &grpc.StreamDesc{StreamName: "AppendEntriesChunkedPipeline", Handler: serveChunkedPipeline, ClientStreams: true, ServerStreams: true}
+	chunkedMethod  = &grpc.StreamDesc{StreamName: "AppendEntriesChunkedPipeline", Handler: relayPanics(serveChunkedPipeline), ClientStreams: true, ServerStreams: true}
 	forwardMethod  = inPieces("ForwardChunked", wire.ForwardRequest, wire.ForwardResponse)
 )
+
+// relayPanics lets a recovering interceptor catch the panics of the interceptors that have wrapped
+// a stream, although the transport and the node use the stream on goroutines of their own.
+func relayPanics(handle grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, stream grpc.ServerStream) error {
+		s := &relayingStream{ServerStream: stream}
+		defer s.panics.Raise()
+		return handle(srv, s)
+	}
+}
+
+type relayingStream struct {
+	grpc.ServerStream
+	panics panics.Relay
+}
+
+func (s *relayingStream) RecvMsg(m any) (err error) {
+	defer s.panics.Catch(&err)
+	return s.ServerStream.RecvMsg(m)
+}
+
+func (s *relayingStream) SendMsg(m any) (err error) {
+	defer s.panics.Catch(&err)
+	return s.ServerStream.SendMsg(m)
+}
 
 func pathOf(method string) string { return "/" + serviceName + "/" + method }
 
