@@ -27,6 +27,13 @@ func TestPageRenewsItself(t *testing.T) {
 			servePage(w, clusterTemplate, newPage(judge(healthy(3).dead(1), now)))
 		}, ">Writes work without n1. One more failure stops them.</h1>"},
 		{"the page's own server dies", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, ">The server of this page has not answered for"},
+		{"a login page answers", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<title>Sign in</title>") },
+			">The server of this page has not answered for"},
+		{"the mount is named like a route", func(w http.ResponseWriter, r *http.Request) {
+			if _, ok := correctSlash(w, r, protectedRoutes()); ok {
+				servePage(w, clusterTemplate, newPage(judge(healthy(3).dead(1), now)))
+			}
+		}, ">Writes work without n1. One more failure stops them.</h1>"},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
 			var requests atomic.Int32
@@ -38,7 +45,7 @@ func TestPageRenewsItself(t *testing.T) {
 				}
 			}))
 			defer server.Close()
-			if dom := render(t, server.URL); !strings.Contains(dom, tt.want) {
+			if dom := render(t, server.URL+"/backup/"); !strings.Contains(dom, tt.want) {
 				t.Errorf("%q is missing in\n%s", tt.want, dom)
 			}
 		})

@@ -31,18 +31,29 @@ func (c *httpClient) handlerFor(g *groupVerdict) (*url.URL, error) {
 	return host.JoinPath(groupPath(g.Name)), nil
 }
 
+// gzipMagic is how every backup begins.
+const gzipMagic = "\x1f\x8b"
+
 func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer) error {
 	handler, err := c.handlerFor(g)
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	body, err := c.open(ctx, http.MethodGet, handler.JoinPath("backup"), "", nil)
+	began, target := time.Now(), handler.JoinPath("backup")
+	body, err := c.open(ctx, http.MethodGet, target, "", nil)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
-	if _, err = io.Copy(w, body); errors.Is(err, io.ErrUnexpectedEOF) {
+	var head [len(gzipMagic)]byte
+	n, err := io.ReadFull(body, head[:])
+	if (err == nil || err == io.EOF) && string(head[:]) != gzipMagic {
+		return &foreignAnswerError{target}
+	}
+	if err == nil {
+		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(head[:n]), body))
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = fmt.Errorf("%s has aborted the download: %w", handler.Redacted(), err)
 		return &cutOffError{err, "the connection has ended", ", so the server's log may name a fault" + mayHaveTimedOut, time.Since(began)}
 	}
@@ -64,16 +75,12 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	query := target.Query()
 	query.Set(leadParameter, "1")
 	target.RawQuery = query.Encode()
-	body, err := c.open(context.Background(), http.MethodPost, target, archiveType, archive)
+	err = c.postAndConfirm(context.Background(), target, archiveType, archive)
 	var refusal *statusError
-	switch {
-	case err == nil:
-		return body.Close()
-	case errors.As(err, &refusal) && refusal.code < http.StatusInternalServerError && !errors.As(err, new(*cutOffError)):
+	if errors.As(err, &refusal) && refusal.code < http.StatusInternalServerError && !errors.As(err, new(*cutOffError)) {
 		return noEffect{err}
-	default:
-		return err
 	}
+	return err
 }
 
 // leaderURL returns the leader's URL if it is among those that the operator gave. Otherwise it

@@ -14,13 +14,15 @@ import (
 // their token with raftctl -token-file.
 func ExampleHandler() {
 	mount := func(mux *http.ServeMux, node *raft.Raft, token string) {
-		mux.Handle("/raft/", &raftadmin.Handler{Raft: node, Authorize: func(r *http.Request) error {
+		admin := &raftadmin.Handler{Raft: node, Authorize: func(r *http.Request) error {
 			given := r.Header.Get("Authorization")
 			if token == "" || subtle.ConstantTimeCompare([]byte(given), []byte("Bearer "+token)) != 1 {
 				return errors.New("this request needs the operators' token")
 			}
 			return nil
-		}})
+		}}
+		mux.Handle("GET /raft/", admin)
+		mux.Handle("POST /raft/", admin)
 	}
 	_ = mount
 }

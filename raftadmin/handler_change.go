@@ -3,8 +3,6 @@ package raftadmin
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 
@@ -13,13 +11,6 @@ import (
 )
 
 // This file serves the routes that change the members or the leader.
-
-const (
-	formType = "application/x-www-form-urlencoded"
-
-	// maxForm is the maximum size in bytes of a posted form, which holds only an ID and an address.
-	maxForm = 64 << 10
-)
 
 // members serves a request to add or remove a server.
 func (h *Handler) members(w http.ResponseWriter, r *http.Request) { h.change(w, r, parseMembersForm) }
@@ -50,20 +41,6 @@ func parseTransferForm(form url.Values) (operation, error) {
 	return operation{kind: opTransfer, id: raft.ServerID(form.Get("id"))}, nil
 }
 
-// readForm parses the body as a form whatever its content type. It avoids Request.ParseForm, which
-// treats a JSON body as an empty form. An empty form is a valid request for a leadership transfer,
-// so the client's mistake would go unnoticed.
-func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
-	if r.URL.Query().Has("id") {
-		return nil, errors.New("id=ID belongs in the body, not in the URL")
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxForm))
-	if err != nil {
-		return nil, err
-	}
-	return url.ParseQuery(string(body))
-}
-
 // change serves an HTTP request to add a server, remove one or transfer leadership, and responds
 // when that has finished.
 func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.Values) (operation, error)) {
@@ -90,11 +67,11 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.
 }
 
 // respond reports the outcome of a change: 200 if it is done, 409 if it is known to have had no
-// effect, and 503 otherwise.
+// effect, and 503 otherwise. success must end in a full stop; see isConfirmation.
 func respond(w http.ResponseWriter, success string, err error) {
 	switch {
 	case err == nil:
-		fmt.Fprintln(w, printable.Line(success))
+		serveLine(w, printable.Line(success))
 	case errors.Is(err, raft.ErrNoEffect):
 		serveError(w, err, http.StatusConflict)
 	default:

@@ -32,7 +32,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 		serveError(w, err, http.StatusServiceUnavailable)
 		return
 	}
-	fmt.Fprintln(w, "ready")
+	serveLine(w, "ready")
 }
 
 // checkReady returns nil if the server has applied every entry that was committed before the call.

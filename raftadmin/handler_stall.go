@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/internal/panics"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
@@ -41,9 +42,11 @@ func watchClient(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
 		if out.isStalled.Load() {
 			setDeadlines(w, past) // in HTTP/1, a write may be waiting for the rest of the body
 			out.running.Wait()    // a ResponseWriter must not be used after its handler has returned
+			breakOff(w)
 			panic(http.ErrAbortHandler)
 		}
 	}()
+	defer in.panics.Raise()
 	watched := *r
 	watched.Body = in
 	serve(out, &watched)
@@ -84,11 +87,13 @@ func (s *stallWatch) await(step func() (int, error)) (int, error) {
 type watchedBody struct {
 	io.ReadCloser
 	stallWatch
+	panics panics.Relay // a restore reads on a goroutine of the node
 }
 
-func (b *watchedBody) Read(p []byte) (int, error) {
+func (b *watchedBody) Read(p []byte) (n int, err error) {
+	defer b.panics.Catch(&err)
 	size := min(len(p), stallStep)
-	n, err := b.await(func() (int, error) { return b.ReadCloser.Read(b.buffer[:size]) })
+	n, err = b.await(func() (int, error) { return b.ReadCloser.Read(b.buffer[:size]) })
 	return copy(p, b.buffer[:n]), err
 }
 
@@ -113,7 +118,7 @@ func (w *watchedResponse) Write(p []byte) (written int, err error) {
 
 // FlushError and Unwrap serve [http.ResponseController].
 func (w *watchedResponse) FlushError() error {
-	_, err := w.await(func() (int, error) { return 0, http.NewResponseController(w.ResponseWriter).Flush() })
+	_, err := w.await(func() (int, error) { return 0, flush(w.ResponseWriter) })
 	return err
 }
 

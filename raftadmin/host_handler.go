@@ -20,7 +20,9 @@ import (
 // HostHandler is the [Handler] for a host of many groups. Mount it at any path that ends in a
 // slash:
 //
-//	http.Handle("/raft/", &raftadmin.HostHandler{Host: host})
+//	admin := &raftadmin.HostHandler{Host: host}
+//	http.Handle("GET /raft/", admin)
+//	http.Handle("POST /raft/", admin)
 //
 // The routes below that path are:
 //
@@ -47,11 +49,19 @@ type HostHandler struct {
 // ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is
 // mounted.
 func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if _, isOfGroup := groupIn(r.URL.EscapedPath()); isOfGroup { // a group may be named like a route
+		h.serve(w, r)
+	} else if r, ok := correctSlash(w, r, append(protectedRoutes(), "drain")); ok {
+		h.serve(w, r)
+	}
+}
+
+func (h *HostHandler) serve(w http.ResponseWriter, r *http.Request) {
 	if group, isFound := groupIn(r.URL.EscapedPath()); isFound {
 		h.serveGroup(w, r, group)
 		return
 	}
-	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
+	name := lastElement(r.URL.Path)
 	if name == "drain" {
 		watchClient(w, r, h.drain)
 		return
@@ -108,7 +118,7 @@ func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group s
 		http.Error(w, explainAbsence(h.Host, group), http.StatusNotFound)
 		return
 	}
-	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).ServeHTTP(w, forGroup(r, group))
+	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).serve(w, forGroup(r, group))
 }
 
 // forGroup returns a copy of a request whose PathValue names a group.
@@ -126,10 +136,14 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this path accepts only the method POST", http.StatusMethodNotAllowed)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxForm))
-	form, formErr := url.ParseQuery(string(body))
+	body, err := readFormText(w, r)
+	if err != nil {
+		serveError(w, err, http.StatusBadRequest)
+		return
+	}
+	form, err := url.ParseQuery(body)
 	id := raft.ServerID(form.Get("id") + form.Get("undo"))
-	if err != nil || formErr != nil || len(form) != 1 || id == "" {
+	if err != nil || len(form) != 1 || id == "" {
 		http.Error(w, "the body must be a form with id=ID, or with undo=ID", http.StatusBadRequest)
 		return
 	}
@@ -164,13 +178,13 @@ func (h *HostHandler) findHost(ctx context.Context, far *distance, call hostcall
 
 // authorizeAll calls Authorize once for each of a host's groups. Each call gets its own reader for
 // the request's body.
-func (h *HostHandler) authorizeAll(r *http.Request, body []byte, replicas []hostcall.Replica) error {
+func (h *HostHandler) authorizeAll(r *http.Request, body string, replicas []hostcall.Replica) error {
 	if len(replicas) == 0 {
 		replicas = make([]hostcall.Replica, 1)
 	}
 	for _, replica := range replicas {
 		each := forGroup(r, string(replica.Group))
-		each.Body = io.NopCloser(strings.NewReader(string(body)))
+		each.Body = io.NopCloser(strings.NewReader(body))
 		if err := (&Handler{Authorize: h.Authorize}).authorize(each); err != nil {
 			return fmt.Errorf("group %q: %w", replica.Group, err)
 		}
