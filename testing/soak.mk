@@ -65,7 +65,8 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   groups    hosts with up to 1000 groups
 #   process   processes of examples/kv under all faults; full disks need root
 #   interop   mixed clusters with hashicorp/raft
-SOAKREST := upgrades explore timing crashes snapshot wordsize load services disks fuzz groups process interop
+#   stacks    common routers, middleware, loggers, metrics sinks and interceptors; its full disk needs root
+SOAKREST := upgrades explore timing crashes snapshot wordsize load services disks fuzz groups process interop stacks
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))
 
@@ -162,3 +163,6 @@ soak/process:
 
 soak/interop:
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
+
+soak/stacks:
+	cd $(STACKS) && go vet . && go test -count=1 -timeout 1h .
