@@ -48,7 +48,7 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	var head [len(gzipMagic)]byte
 	n, err := io.ReadFull(body, head[:])
 	if (err == nil || err == io.EOF) && string(head[:]) != gzipMagic {
-		return &foreignAnswerError{target}
+		return fmt.Errorf("the download is not an intact backup: %w", &foreignAnswerError{target})
 	}
 	if err == nil {
 		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(head[:n]), body))

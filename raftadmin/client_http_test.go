@@ -34,7 +34,7 @@ func TestChangeByURL(t *testing.T) {
 			form, _ := readForm(w, r)
 			op, err := parse(form)
 			received <- op
-			respond(w, "", err)
+			respond(w, op.success(), err)
 		})
 	}
 	server := httptest.NewServer(mux)

@@ -97,6 +97,11 @@ func TestSlashAfterARoute(t *testing.T) {
 	must(t, host.Host.Close(t.Context()))
 	expect(single, "GET /raft/ready/", "503")
 	expect(single, "GET /raft/ready//", "503")
+	expect(mountedAt("GET /raft/ready/{$}", single), "GET /raft/ready/", "503")
+	expect(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Pattern = "/raft/ready" // a router has ignored the slash
+		single.ServeHTTP(w, r)
+	}), "GET /raft/ready/", "503")
 	expect(host, "GET /raft/ready/", "503")
 }
 

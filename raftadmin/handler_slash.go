@@ -30,15 +30,20 @@ func correctSlash(w http.ResponseWriter, r *http.Request, protected []string) (*
 // asksForPage reports whether a request is a browser's for a page. Java's HttpURLConnection asks
 // for HTML by default.
 func asksForPage(r *http.Request) bool {
-	return strings.Contains(r.Header.Get("Accept"), "text/html") && !strings.HasPrefix(r.UserAgent(), "Java/")
+	return strings.Contains(r.Header.Get("Accept"), "text/html") && !strings.Contains(r.UserAgent(), "Java/")
 }
 
 // isMount reports whether a router's pattern, such as "GET /backup/" or "/backup/*", shows that the
 // handler is mounted at path. Not all routers set a pattern, and path may have lost a prefix.
 func isMount(pattern, path string) bool {
-	mount := pattern // chi leaves out a final slash
-	if rest := lastElement(pattern); rest == "" || strings.ContainsAny(rest, "*{") {
+	var mount string
+	switch rest := lastElement(pattern); {
+	case rest == "" || rest == "*" || strings.HasSuffix(rest, "...}"):
 		mount = strings.TrimSuffix(pattern, "/"+rest)
+	case rest != "ready":
+		// chi names a mount without its slash. So it does a single route that StripSlashes has
+		// led to, and a probe must not be misled for the sake of a mount.
+		mount = pattern
 	}
 	return lastElement(mount) == lastElement(path) && strings.Count(path, "/") <= strings.Count(mount, "/")
 }

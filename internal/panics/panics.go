@@ -4,6 +4,8 @@ package panics
 
 import (
 	"errors"
+	"fmt"
+	"runtime/debug"
 	"sync/atomic"
 )
 
@@ -11,20 +13,19 @@ import (
 var ErrCaught = errors.New("a middleware or an interceptor of the service has panicked")
 
 // Relay keeps the first panic of the calls that serve one request. It is safe for concurrent use.
-type Relay struct{ first atomic.Pointer[any] }
+type Relay struct{ first atomic.Pointer[error] }
 
 // Catch must be deferred. If its caller panics, it keeps the panic and sets *err to ErrCaught.
 func (r *Relay) Catch(err *error) {
 	if failure := recover(); failure != nil {
-		r.keep(failure)
+		traced := fmt.Errorf("%v\n\n%s", failure, debug.Stack())
+		r.first.CompareAndSwap(nil, &traced)
 		*err = ErrCaught
 	}
 }
 
-// keep is a function of its own, so that Catch allocates only after a panic.
-func (r *Relay) keep(failure any) { r.first.CompareAndSwap(nil, &failure) }
-
-// Raise repeats the panic that was caught, if any.
+// Raise repeats the panic that was caught, if any. The new value has the text of the old one, and
+// its stack.
 func (r *Relay) Raise() {
 	if failure := r.first.Load(); failure != nil {
 		panic(*failure)

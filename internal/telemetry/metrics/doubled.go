@@ -9,7 +9,8 @@ import (
 
 // WarnIfDoubled logs a warning if both libraries pass this module's metrics to their sinks under
 // the same names. Two sinks on one Prometheus registry then fail every scrape, and two for one
-// statsd agent count twice. Whether the sinks share a destination can't be seen from here.
+// statsd agent count twice. Whether the sinks share a destination can't be seen from here. Nor can
+// the lock of the filters be taken, so a concurrent UpdateFilter is a data race.
 func WarnIfDoubled(logger hclog.Logger) {
 	a, h := first.installed(), second.installed()
 	if a == nil || h == nil {
