@@ -24,11 +24,14 @@ type Hub[T any] struct {
 	// leader reports gain or loss of leadership; capacity 1, holds only the newest value.
 	leader chan bool
 
-	notify *outbox[bool] // nil without a Config.NotifyCh
+	notify  *outbox[bool] // nil without a Config.NotifyCh
+	stopped chan struct{} // closed when nothing is sent any more
 
-	mu        sync.RWMutex // guards the fields below
-	observers map[any]*outbox[T]
-	stopped   bool
+	mu         sync.RWMutex // guards the fields below
+	observers  map[any]*outbox[T]
+	isClosed   bool        // Drain or Stop has been called
+	isStopping bool        // Stop has been called
+	drainEnd   *time.Timer // calls Stop; nil unless Drain has been called
 }
 
 // Listener describes how one observer receives observations.
@@ -46,7 +49,7 @@ type Listener[T any] struct {
 // NewHub returns a hub without observers. notifyCh receives every change of leadership, and may be
 // nil.
 func NewHub[T any](notifyCh chan<- bool) *Hub[T] {
-	h := &Hub[T]{leader: make(chan bool, 1), observers: make(map[any]*outbox[T])}
+	h := &Hub[T]{leader: make(chan bool, 1), stopped: make(chan struct{}), observers: make(map[any]*outbox[T])}
 	if notifyCh != nil {
 		h.notify = &outbox[bool]{to: notifyCh, wait: true, hurry: make(chan struct{})}
 	}
@@ -74,7 +77,9 @@ func (h *Hub[T]) Leadership(leads bool) {
 const filterTimeout = 5 * time.Millisecond
 
 // AwaitFilters waits up to filterTimeout for observers' filters to process their queues. Some
-// filters query the node, and expect to find the state that the observation describes.
+// filters query the node, and expect to find the state that the observation describes. It does not
+// wait for a queue that waits for its listener: the node is locked meanwhile, and goroutines that
+// want the lock would keep the clock of testing/synctest from ever reaching the timeout.
 func (h *Hub[T]) AwaitFilters() {
 	var running []<-chan struct{}
 	h.mu.RLock()
@@ -112,7 +117,7 @@ func (h *Hub[T]) Observe(o T) {
 func (h *Hub[T]) Register(key any, l Listener[T]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.stopped || h.observers[key] != nil {
+	if h.isClosed || h.observers[key] != nil {
 		return
 	}
 	h.observers[key] = &outbox[T]{
@@ -134,32 +139,66 @@ func (h *Hub[T]) Deregister(key any) {
 	delete(h.observers, key)
 	h.mu.Unlock()
 	if box != nil {
-		box.close()
+		box.abort()
 		box.silence()
 	}
 }
 
-// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space.
-// Nothing is sent after Stop returns. Stop never waits for a full channel, but it waits up to
-// StopTimeout for filters that are running.
-func (h *Hub[T]) Stop() {
+// DrainTimeout is how long Drain gives the listeners to take the queued values.
+const DrainTimeout = time.Minute
+
+// Drain makes the hub accept no more values, and stops it after DrainTimeout. Until then the queued
+// values wait for their listeners.
+func (h *Hub[T]) Drain() {
 	h.mu.Lock()
-	var boxes []interface {
-		close() <-chan struct{}
-		silence()
+	defer h.mu.Unlock()
+	if h.isClosed {
+		return
 	}
+	for _, box := range h.boxes() {
+		box.close()
+	}
+	h.isClosed, h.drainEnd = true, time.AfterFunc(DrainTimeout, h.Stop)
+}
+
+// anyOutbox is an outbox of any type.
+type anyOutbox interface {
+	close()
+	abort() <-chan struct{}
+	silence()
+}
+
+// boxes returns the outboxes of all listeners. The caller holds mu.
+func (h *Hub[T]) boxes() (all []anyOutbox) {
 	if h.notify != nil {
-		boxes = append(boxes, h.notify)
+		all = append(all, h.notify)
 	}
 	for _, box := range h.observers {
-		boxes = append(boxes, box)
+		all = append(all, box)
 	}
-	h.observers, h.stopped = nil, true
+	return all
+}
+
+// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space.
+// Nothing is sent after any call of Stop has returned. Stop never waits for a full channel, but it
+// waits up to StopTimeout for filters that are running.
+func (h *Hub[T]) Stop() {
+	h.mu.Lock()
+	boxes, isFirst := h.boxes(), !h.isStopping
+	h.isClosed, h.isStopping = true, true
+	if h.drainEnd != nil {
+		h.drainEnd.Stop()
+	}
 	h.mu.Unlock()
+	if !isFirst {
+		<-h.stopped
+		return
+	}
+	defer close(h.stopped)
 
 	var idle []<-chan struct{}
 	for _, box := range boxes {
-		idle = append(idle, box.close())
+		idle = append(idle, box.abort())
 	}
 	timeout := make(chan struct{})
 	defer time.AfterFunc(StopTimeout, func() { close(timeout) }).Stop()

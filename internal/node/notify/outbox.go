@@ -14,12 +14,17 @@ type outbox[T any] struct {
 	sent    *atomic.Uint64  // optional counters of sent and dropped values
 	dropped *atomic.Uint64
 
-	mu     sync.Mutex // guards queue, idle and closed
+	mu     sync.Mutex // guards the fields of this group
 	queue  []T
 	idle   chan struct{} // closed when the delivery goroutine exits; nil if none is running
 	closed bool          // new values are ignored
 
-	hurry chan struct{} // closed by close, to abort blocked sends
+	// working is closed when the delivery goroutine exits, or begins to wait for the listener. It is
+	// nil while there is no such goroutine, or while it waits.
+	working chan struct{}
+
+	hurry     chan struct{} // closed by abort, to end blocked sends
+	abortOnce sync.Once
 
 	sending sync.Mutex // held during a send; guards silent
 	silent  bool       // no further value may be sent to the channel
@@ -41,16 +46,31 @@ func (o *outbox[T]) put(v T) {
 	}
 	o.queue = append(o.queue, v)
 	if o.idle == nil {
-		o.idle = make(chan struct{})
+		o.idle, o.working = make(chan struct{}), make(chan struct{})
 		go o.run()
 	}
 }
 
-// running returns a channel that is closed when the queue has drained, or nil if it already has.
+// running returns a channel that is closed when the queue has drained or waits for the listener, or
+// nil if that is so already.
 func (o *outbox[T]) running() <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.idle
+	return o.working
+}
+
+// pause records that the delivery goroutine waits for the listener, until resume is called.
+func (o *outbox[T]) pause() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	close(o.working)
+	o.working = nil
+}
+
+func (o *outbox[T]) resume() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.working = make(chan struct{})
 }
 
 // offer tries to send v to the listener's channel without blocking. If the channel is full and the
@@ -79,7 +99,8 @@ func (o *outbox[T]) run() {
 		o.mu.Lock()
 		if len(o.queue) == 0 {
 			close(o.idle)
-			o.queue, o.idle = nil, nil
+			close(o.working)
+			o.queue, o.idle, o.working = nil, nil, nil
 			o.mu.Unlock()
 			return
 		}
@@ -93,13 +114,20 @@ func (o *outbox[T]) run() {
 }
 
 // send sends v to the listener's channel. For a blocking listener it waits until the channel has
-// space or the outbox is closed.
+// space or abort is called.
 func (o *outbox[T]) send(v T) {
 	o.sending.Lock()
 	defer o.sending.Unlock()
+	defer func() {
+		if recover() != nil { // the service has closed its channel, because the node has stopped
+			count(o.dropped)
+		}
+	}()
 	if o.silent || o.offer(v) {
 		return
 	}
+	o.pause()
+	defer o.resume()
 	select {
 	case o.to <- v:
 		count(o.sent)
@@ -108,15 +136,20 @@ func (o *outbox[T]) send(v T) {
 	}
 }
 
-// close stops accepting values and makes the remaining sends non-blocking. The returned channel is
-// closed when the queue has drained.
-func (o *outbox[T]) close() <-chan struct{} {
+// close stops accepting values. Those in the queue are still delivered.
+func (o *outbox[T]) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.closed {
-		o.closed = true
-		close(o.hurry)
-	}
+	o.closed = true
+}
+
+// abort closes the outbox, and makes the remaining sends non-blocking. The returned channel is
+// closed when the queue has drained.
+func (o *outbox[T]) abort() <-chan struct{} {
+	o.close()
+	o.abortOnce.Do(func() { close(o.hurry) })
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	if o.idle != nil {
 		return o.idle
 	}
@@ -126,7 +159,7 @@ func (o *outbox[T]) close() <-chan struct{} {
 }
 
 // silence discards the queue. Once silence has returned, nothing more is sent to the listener. Call
-// close first, so that a send in progress ends promptly.
+// abort first, so that a send in progress ends promptly.
 func (o *outbox[T]) silence() {
 	o.mu.Lock()
 	o.queue = nil
