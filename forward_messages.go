@@ -61,7 +61,8 @@ const (
 	ForwardStatus
 
 	// ForwardMembership asks a server whether the sender was removed from the cluster. If so, the
-	// response has the index of a committed configuration without the sender.
+	// response has the index of a committed configuration without the sender. Otherwise a server
+	// that is no member itself refuses.
 	ForwardMembership
 
 	// ForwardRemoveServer asks the leader to remove Server. ForwardTransfer asks the leader to
