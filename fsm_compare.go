@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/durations"
 	"github.com/hashicorp/raft/internal/node/again"
 	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/protocol/compare"
@@ -508,7 +509,7 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.node.compareInterval(l.node.conf())
 	if interval < 0 {
-		return longestInterval
+		return durations.Longest
 	}
 	askers, least := c.askersOf(l), min(2*l.node.conf().answerTimeout(), interval)
 	switch {
@@ -519,7 +520,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	case l.node.fsm.digests.HasChanged.Load():
 		return interval
 	default:
-		return longestInterval
+		return durations.Longest
 	}
 }
 

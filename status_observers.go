@@ -74,7 +74,8 @@ type Observer struct {
 //
 // If the channel is full, a blocking observer queues up to a few thousand observations, and a
 // non-blocking one drops them. Dropped observations are counted. No observer delays the node or
-// another observer.
+// another observer. When the node stops, the queue is treated like that of [Config].NotifyCh. Close
+// the channel only after [Raft.DeregisterObserver], or after you have waited for [Raft.Shutdown].
 func NewObserver(channel chan Observation, blocking bool, filter FilterFn) *Observer {
 	return &Observer{channel: channel, blocking: blocking, filter: filter}
 }

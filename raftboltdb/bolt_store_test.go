@@ -196,3 +196,10 @@ func TestOpenFails(t *testing.T) {
 		t.Errorf("opening a store in a missing directory returned %v, want ErrNotExist", err)
 	}
 }
+
+func TestMissingDirectoryIsExplained(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "missing")
+	if _, err := NewBoltStore(filepath.Join(dir, "raft.db")); !os.IsNotExist(err) || !strings.Contains(err.Error(), "create the directory "+dir+" first") {
+		t.Error(err)
+	}
+}

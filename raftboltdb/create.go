@@ -2,7 +2,9 @@ package raftboltdb
 
 import (
 	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 
 	"go.etcd.io/bbolt"
 )
@@ -29,6 +31,10 @@ func create(path string, o *bbolt.Options) error {
 		return err
 	}
 	db, _, err := openDB(tmp, o)
+	if missing := new(fs.PathError); errors.As(err, &missing) && os.IsNotExist(missing) {
+		// Still a PathError, because callers may test it with os.IsNotExist.
+		return &fs.PathError{Op: "raftboltdb: create the directory " + filepath.Dir(path) + " first: open", Path: path, Err: missing.Err}
+	}
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -133,6 +134,35 @@ func TestDiskFails(t *testing.T) {
 			c.Errorf("Open: %v; status %+v", err, s)
 		}
 	})
+}
+
+func TestIdleGroupNamesTheFailedDisk(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups, m := c.found(3, "a"), c.hosts["a"]
+		idle, closed := m.Node(groups[0]), m.Node(groups[1])
+		must(c, closed.Shutdown(c.Context()))
+		m.beforeSync(func() error { return syscall.EIO })
+		m.Node(groups[2]).Apply(nil, 0)
+		if <-idle.Done(); !errors.Is(idle.Err(), syscall.EIO) || !errors.Is(idle.Err(), ErrClosed) || closed.Err() != nil {
+			c.Errorf("the idle group says %v, and the one that was shut down %v", idle.Err(), closed.Err())
+		}
+	})
+}
+
+func TestGroupWithBadSettingsIsNotStored(t *testing.T) {
+	for want, tune := range map[string]func(string, *raft.Config){
+		"MaxAppendEntries": func(_ string, conf *raft.Config) { conf.MaxAppendEntries = 0 },
+		"LocalID":          func(_ string, conf *raft.Config) { conf.LocalID = "other" },
+	} {
+		virtual(t, func(c *cluster) {
+			c.config.Tune = tune
+			c.start("a")
+			m := c.hosts["a"]
+			if _, err := m.Open("g", new(counter), "a"); !strings.Contains(fmt.Sprint(err), want) || len(m.Groups()) > 0 {
+				c.Errorf("Open: %v; the host stores %q", err, m.Groups())
+			}
+		})
+	}
 }
 
 func TestCloseTransfersLeadership(t *testing.T) {
@@ -327,6 +357,7 @@ func TestBadConfig(t *testing.T) {
 		"no Dir":        {ID: "a", Listen: "127.0.0.1:0"},
 		"set Advertise": {ID: "a", Dir: dir},
 		`at ":7000"`:    {ID: "a", Dir: dir, Listen: ":7000"},
+		"accept the ID": {ID: strings.Repeat("x", 5000), Dir: dir, Listen: "127.0.0.1:0"},
 		"too short":     {ID: "a", Dir: dir, Listen: "127.0.0.1:0", Silence: 3},
 	} {
 		if _, err := Open(config); err == nil || !strings.Contains(err.Error(), want) {

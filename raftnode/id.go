@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/settings"
 )
 
 // This file chooses a server's ID, and keeps it in the stable store.
@@ -25,12 +26,25 @@ func (c *Config) storedID() (raft.ServerID, error) {
 	return raft.ServerID(kept), nil
 }
 
-// ensureID returns the server's ID, choosing and storing it on the first start.
-func (c *Config) ensureID(addr raft.ServerAddress) (raft.ServerID, error) {
-	kept, err := c.storedID()
-	if err != nil || kept != "" {
-		return kept, err
+// ensureID sets conf.LocalID to the server's ID. On the first start it chooses the ID, and stores it
+// if the node can start with it.
+func (c *Config) ensureID(conf *raft.Config, addr raft.ServerAddress) (err error) {
+	if conf.LocalID, err = c.storedID(); err != nil || conf.LocalID != "" {
+		return err
 	}
+	if conf.LocalID, err = c.chooseID(addr); err != nil {
+		return err
+	}
+	if err := settings.Check(*conf, addr); err != nil {
+		return err
+	}
+	if err := c.Store.Stable.Set(keyID, []byte(conf.LocalID)); err != nil {
+		return fmt.Errorf("storing the server's ID: %w", err)
+	}
+	return nil
+}
+
+func (c *Config) chooseID(addr raft.ServerAddress) (raft.ServerID, error) {
 	id := c.ID
 	exists, err := raft.HasExistingState(c.Store.Log, c.Store.Stable, c.Store.Snapshots)
 	switch {
@@ -46,9 +60,6 @@ func (c *Config) ensureID(addr raft.ServerAddress) (raft.ServerID, error) {
 		id = "server-" + string(addr)
 	default:
 		id = "server-" + rand.Text()[:8]
-	}
-	if err := c.Store.Stable.Set(keyID, []byte(id)); err != nil {
-		return "", fmt.Errorf("storing the server's ID: %w", err)
 	}
 	return raft.ServerID(id), nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/durations"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/lostfiles"
@@ -98,7 +99,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	}
 	if s := newScrubber(n.Raft, config.Store, logger); s != nil && config.ScrubInterval >= 0 {
 		n.closeWithNode(s)
-		s.start(cmp.Or(config.ScrubInterval, defaultScrubInterval))
+		s.start(durations.OrUsual(logger, "ScrubInterval", cmp.Or(config.ScrubInterval, defaultScrubInterval), defaultScrubInterval))
 		causes = append(causes, s.knownDamage)
 	}
 	if len(causes) == 0 {

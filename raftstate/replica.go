@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -22,6 +23,8 @@ type Replica[S any] struct {
 
 	fsm         *fsm[S]
 	callTracker *callTracker
+
+	hasWarnedOfKeep atomic.Bool
 }
 
 // Open starts a server, as [raftnode.Open] does, and returns without waiting for a leader. The

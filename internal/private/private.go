@@ -65,8 +65,8 @@ var (
 
 	// StopAndAnswer stops a *raft.Raft, and leaves its transport open. It waits as AwaitAnswers
 	// does, and within the same time for the servers that were forwarding commands to hear that the
-	// node leads no more.
-	StopAndAnswer func(ctx context.Context, node any)
+	// node leads no more. A cause that is not nil becomes the node's Err.
+	StopAndAnswer func(ctx context.Context, node any, cause error)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host

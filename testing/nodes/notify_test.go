@@ -1,12 +1,15 @@
 package nodes
 
 import (
+	"errors"
 	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests NotifyCh, LeaderCh and observers on whole nodes.
@@ -179,6 +182,73 @@ func TestPeerObservationFollowsTheConfiguration(t *testing.T) {
 		synctest.Wait() // the leader is about to tell its observers
 		if suffrage := n.suffrage("other"); suffrage != "" {
 			t.Errorf("GetConfiguration still lists the server as a %s", suffrage)
+		}
+	})
+}
+
+// failedLeader runs a test once the disk of a sole leader has stopped it. The service has read the
+// first value of its unbuffered NotifyCh, and no observation.
+func failedLeader(t *testing.T, test func(t *testing.T, n *node, changes chan bool, observations chan raft.Observation)) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		n, changes, observations := c.nodes[0], make(chan bool), make(chan raft.Observation)
+		n.conf.NotifyCh = changes
+		n.restart()
+		<-changes
+		n.RegisterObserver(raft.NewObserver(observations, true, func(o *raft.Observation) bool { return o.Data == raft.Shutdown }))
+		n.disk.fail(syscall.EIO)
+		began := time.Now()
+		n.Apply(nil, 0)
+		if <-n.Done(); time.Since(began) > 0 {
+			t.Errorf("the listeners have delayed Done by %v", time.Since(began))
+		}
+		test(t, n, changes, observations)
+	})
+}
+
+// A node that has stopped by itself keeps its last notices for a minute, unless the service waits
+// for Shutdown first.
+func TestBusyListenersLearnThatANodeHasStopped(t *testing.T) {
+	for name, tt := range map[string]struct {
+		busy   func(*node)
+		isTold bool
+	}{
+		"for less than a minute": {func(*node) { time.Sleep(time.Minute - time.Second) }, true},
+		"for longer":             {func(*node) { time.Sleep(time.Minute + time.Second) }, false},
+		"with Shutdown":          {func(n *node) { n.Shutdown() }, true},
+		"waiting for Shutdown":   {(*node).stop, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			failedLeader(t, func(t *testing.T, n *node, changes chan bool, observations chan raft.Observation) {
+				tt.busy(n)
+				var notices int
+				for timeout := time.After(time.Second); timeout != nil; {
+					select {
+					case leads := <-changes:
+						if notices++; leads {
+							t.Error("the last value of NotifyCh is true")
+						}
+					case <-observations:
+						notices++
+					case <-timeout:
+						timeout = nil
+					}
+				}
+				if want := map[bool]int{true: 2}[tt.isTold]; notices != want {
+					t.Errorf("the listeners got %d notices, want %d", notices, want)
+				}
+			})
+		})
+	}
+}
+
+func TestServiceClosesItsChannelsAtDone(t *testing.T) {
+	race.Skip(t) // such a close races with the last send
+	failedLeader(t, func(t *testing.T, n *node, changes chan bool, observations chan raft.Observation) {
+		synctest.Wait()
+		close(changes)
+		close(observations)
+		if time.Sleep(time.Second); !errors.Is(n.Err(), syscall.EIO) {
+			t.Error(n.Err())
 		}
 	})
 }

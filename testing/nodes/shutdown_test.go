@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"syscall"
@@ -287,6 +288,22 @@ func TestShutdownBlamesNoWriteForASlowRequest(t *testing.T) {
 		began := time.Now()
 		if err := r.Shutdown().Error(); err != nil || time.Since(began) < time.Second {
 			t.Errorf("Shutdown returns %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+// A service that only elects a leader needs no FSM. A command stops its node.
+func TestNodeWithoutAnFSM(t *testing.T) {
+	withoutFSM := func(n *node) { n.user = func(*journal) raft.FSM { return nil } }
+	bubble(t, options{size: 1, prepare: withoutFSM}, func(t *testing.T, c *cluster) {
+		n := c.leader()
+		c.must(n.Barrier(0))
+		ofSnapshot, ofCommand := n.Snapshot().Error(), n.Apply(nil, 0).Error()
+		<-n.Done()
+		for _, err := range []error{ofSnapshot, ofCommand, n.Err()} {
+			if !strings.Contains(fmt.Sprint(err), "nil FSM") {
+				t.Errorf("the error does not name the nil FSM: %v", err)
+			}
 		}
 	})
 }
