@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -163,6 +164,16 @@ func TestGroupWithBadSettingsIsNotStored(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestGroupsGetAnEndlessSilenceAsItWasSet(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Silence = math.MaxInt64
+		c.start("a")
+		if conf := c.hosts["a"].raftConfig("g"); conf.HeartbeatTimeout != math.MaxInt64 {
+			c.Errorf("the group's HeartbeatTimeout is %v", conf.HeartbeatTimeout)
+		}
+	})
 }
 
 func TestCloseTransfersLeadership(t *testing.T) {

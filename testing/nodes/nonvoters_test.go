@@ -11,20 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// asking is a transport that records whom a server asks whether it was removed.
+// asking is a transport that records to whom a leaderless server turns.
 type asking struct {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithForwarding
+	raft.WithClose
 	pairs *sync.Map
 }
 
 func (a asking) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
 	if req.Kind == raft.ForwardMembership {
-		a.pairs.Store([2]raft.ServerAddress{a.LocalAddr(), to}, true)
+		a.pairs.Store([2]string{string(a.LocalAddr()), string(id)}, true)
 	}
 	return a.WithForwarding.Forward(ctx, id, to, req, resp)
 }
+
+func (a asking) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	a.pairs.Store([2]string{string(a.LocalAddr()), string(id)}, true)
+	return a.WithPreVote.RequestPreVote(id, to, req, resp)
+}
+
+// advertisingAnIP is the transport of a server that the configuration lists by its host name.
+type advertisingAnIP struct{ asking }
+
+func (a advertisingAnIP) LocalAddr() raft.ServerAddress { return "ip-of-" + a.asking.LocalAddr() }
 
 // withNonvoters runs a test on one voter and twenty non-voters. pairs has those who have asked each
 // other.
@@ -33,7 +44,7 @@ func withNonvoters(t *testing.T, test func(t *testing.T, c *cluster, nonvoters [
 	bubble(t, options{size: 1, prepare: func(n *node) {
 		n.conf.Logger = hclog.NewNullLogger()
 		n.wire = func(trans raft.Transport) raft.Transport {
-			return asking{trans, trans.(raft.WithPreVote), trans.(raft.WithForwarding), pairs}
+			return asking{trans, trans.(raft.WithPreVote), trans.(raft.WithForwarding), trans.(raft.WithClose), pairs}
 		}
 	}}, func(t *testing.T, c *cluster) {
 		leader := c.leader()
@@ -48,23 +59,34 @@ func withNonvoters(t *testing.T, test func(t *testing.T, c *cluster, nonvoters [
 }
 
 func TestNonvotersWithoutALeaderAskFewOthers(t *testing.T) {
-	withNonvoters(t, func(t *testing.T, c *cluster, nonvoters []*node, pairs *sync.Map) {
-		c.leader().stop()
-		time.Sleep(5 * time.Minute)
-		asked := 0
-		for range pairs.Range {
-			asked++
-		}
-		if want := 4 * len(nonvoters); asked != want {
-			t.Errorf("%d pairs of servers have talked, want %d: each non-voter with the voter and three others", asked, want)
-		}
-	})
+	for _, hasHostNames := range []bool{false, true} {
+		withNonvoters(t, func(t *testing.T, c *cluster, nonvoters []*node, pairs *sync.Map) {
+			c.leader().stop()
+			for _, n := range nonvoters {
+				if wire := n.wire; hasHostNames {
+					n.wire = func(trans raft.Transport) raft.Transport { return advertisingAnIP{wire(trans).(asking)} }
+					n.restart()
+				}
+			}
+			pairs.Clear()
+			time.Sleep(time.Minute)
+			asked := 0
+			for range pairs.Range {
+				asked++
+			}
+			if want := 4 * len(nonvoters); asked != want {
+				t.Errorf("host names %v: %d pairs of servers have talked, want %d: each non-voter with the voter and three others",
+					hasHostNames, asked, want)
+			}
+		})
+	}
 }
 
 // While all other non-voters are down, the last one replaces the voter and removes them. Those that
-// return learn of it, whether their neighbours are down or as ignorant as they are.
+// return learn of it, whether their neighbours are down, empty, or as ignorant as they are.
 func TestNonvotersLearnOfTheirRemovalFromTheOnlyMemberLeft(t *testing.T) {
-	for _, returning := range []int{1, 10} {
+	for _, history := range []struct{ returning, emptied int }{{1, 0}, {10, 0}, {1, 3}} {
+		returning := history.returning
 		withNonvoters(t, func(t *testing.T, c *cluster, nonvoters []*node, _ *sync.Map) {
 			voter, heir, gone := c.leader(), nonvoters[19], nonvoters[:19]
 			for _, n := range gone {
@@ -76,6 +98,10 @@ func TestNonvotersLearnOfTheirRemovalFromTheOnlyMemberLeft(t *testing.T) {
 			}
 			voter.stop()
 			time.Sleep(time.Minute)
+			for _, n := range gone[returning:][:history.emptied] {
+				n.wipe()
+				n.start()
+			}
 			for _, n := range gone[:returning] {
 				n.start()
 			}

@@ -43,7 +43,7 @@ func TestServerWithEndlessTimeoutsIsQuiet(t *testing.T) {
 	bubble(t, options{size: 2, prepare: func(n *node) {
 		n.conf.HeartbeatTimeout, n.conf.ElectionTimeout = math.MaxInt64, math.MaxInt64
 		n.wire = func(trans raft.Transport) raft.Transport {
-			return asking{trans, trans.(raft.WithPreVote), trans.(raft.WithForwarding), pairs}
+			return asking{trans, trans.(raft.WithPreVote), trans.(raft.WithForwarding), trans.(raft.WithClose), pairs}
 		}
 	}}, func(t *testing.T, c *cluster) {
 		time.Sleep(time.Hour)

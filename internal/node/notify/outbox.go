@@ -119,7 +119,9 @@ func (o *outbox[T]) send(v T) {
 	o.sending.Lock()
 	defer o.sending.Unlock()
 	defer func() {
-		if recover() != nil { // the service has closed its channel, because the node has stopped
+		// The service may close its channel once the node has stopped. Any earlier, it would lose values
+		// without a sign, so that panic goes on.
+		if o.isClosed() && recover() != nil {
 			count(o.dropped)
 		}
 	}()
@@ -141,6 +143,12 @@ func (o *outbox[T]) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.closed = true
+}
+
+func (o *outbox[T]) isClosed() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.closed
 }
 
 // abort closes the outbox, and makes the remaining sends non-blocking. The returned channel is
