@@ -306,7 +306,7 @@ func (s usableSnapshotStore) List() ([]*SnapshotMeta, error) {
 	}
 	unfinished := cmp.Or(s.unfinished, &unfinishedSnapshots{store: s.SnapshotStore})
 	if s.stable != nil {
-		record, _ := loadSnapshotRecord(s.stable) // a store that rejects this key has no such record
+		record := optionalSnapshotRecord(s.stable)
 		if s.logs != nil {
 			record.dropItemsAfterRecovery(listed, s.logs)
 		}
@@ -383,6 +383,16 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 		}
 	}
 	return u, nil
+}
+
+// optionalSnapshotRecord reads the record of a stopped server, whose store may reject the key, and
+// then has no record. One failed call does not prove that.
+func optionalSnapshotRecord(s StableStore) snapshotRecord {
+	record, err := loadSnapshotRecord(s)
+	if err != nil {
+		record, _ = loadSnapshotRecord(s)
+	}
+	return record
 }
 
 // --- The items of the record

@@ -269,7 +269,7 @@ func (n *node) survivorsHeadStart() time.Duration {
 // storesHaveNoData reports whether a stopped server is known to have no data. last is the end of
 // the state that is being recovered, which lies beyond the log if only the FSM has that state.
 func storesHaveNoData(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {
-	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
+	record := optionalSnapshotRecord(stable)
 	list, err := listSnapshots(snaps)
 	if err != nil {
 		return false

@@ -106,7 +106,9 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // RecoverCluster forces a configuration on a stopped server, to recover a cluster that has
 // permanently lost its majority. First compare the surviving servers with [PlanRecovery]. Then
 // either recover the most up-to-date one as the only member and add the others again with empty
-// stores, or recover every survivor with the same configuration before starting any of them.
+// stores, or recover every survivor with the same configuration before starting any of them. The
+// first way is the safer one: if several are recovered, those that lack a write can elect one of
+// themselves, and the write is lost.
 //
 // Recovery forks the history. Every entry in this server's log is treated as committed, although it
 // may not be. Entries that only the lost servers had are lost, even if they were committed and
@@ -157,8 +159,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if _, _, err := readVersions(stable, conf); err != nil {
 		return err
 	}
-	// A store that rejects the key has no such record.
-	if record, _ := loadSnapshotRecord(stable); record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+	record := optionalSnapshotRecord(stable)
+	if record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
@@ -195,13 +197,13 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err := jumpTerm(stable, last.term); err != nil {
 		return err
 	}
-	if record, err := loadSnapshotRecord(stable); err == nil {
-		record.base, record.history = snapshot, historyRecord{}
-		if hasNoData {
-			record.history.noDataSnapshot = last
-		}
-		// Best effort: if this fails, the next start merely logs that entries were lost.
-		_ = record.save(stable)
+	var history historyRecord
+	if hasNoData {
+		history.noDataSnapshot = last
+	}
+	// If the old record can't mislead the next start, that merely logs that entries were lost.
+	if err := recordRecovery(stable, snaps, snapshot, last, history); err != nil && record.canOverruleRecovery() {
+		return fmt.Errorf("failed to record the recovery's snapshot, and the log is kept: %w", err)
 	}
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
@@ -254,6 +256,9 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if !isCurrent && mayBeUnrestored {
 		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: "+
 			"start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
+	}
+	if err := record.correctForRecoveryInLog(stable, snaps, logs, plan.SnapshotID); err != nil {
+		return fmt.Errorf("failed to record which snapshots the recovery has passed over: %w", err)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
 	if err != nil {
@@ -388,7 +393,7 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 // hasUnfinishedCopy reports whether the stored log is an unfinished copy of a leader's. Such a log
 // does not belong to the server's snapshot, so a start discards it (R39).
 func hasUnfinishedCopy(stable StableStore, snaps SnapshotStore) (bool, error) {
-	record, _ := loadSnapshotRecord(stable) // a store that rejects the key has no such record
+	record := optionalSnapshotRecord(stable)
 	if record.history.replacedSnapshot.index == 0 {
 		return false, nil
 	}
@@ -442,8 +447,7 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	// Ignore the error: a store that rejects the key lists no unrestored snapshots.
-	record, _ := loadSnapshotRecord(stable)
+	record := optionalSnapshotRecord(stable)
 	list, _, _ = record.usableAtStart(list, 0)
 	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
@@ -496,7 +500,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 // writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It
 // returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
-	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
+	record := optionalSnapshotRecord(stable)
 	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items.without(func(item recordItem) bool { return !item.isAboutPersist() })}
 	var before storeSurvey
 	if !isBuiltinStore(snaps) {
@@ -526,9 +530,8 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
-	editSnapshotRecord(stable, func(items recordItems) recordItems {
-		return items.withoutFailure(last, sink.ID()).withoutCopies(last, sink.ID())
-	})
+	// Correct this at once, or a repetition of an interrupted recovery would distrust the snapshot.
+	editSnapshotRecord(stable, func(items recordItems) recordItems { return items.withRecovered(last, sink.ID()) })
 	return sink.ID(), nil
 }
 

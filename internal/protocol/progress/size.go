@@ -72,9 +72,10 @@ func (s *Size) Failed(f Failure, leastEntries int) {
 }
 
 // Succeeded records that the follower has accepted a request. The failure is forgotten if its size
-// was not the cause, or if a whole trial has passed.
+// was not the cause, or if a whole trial has passed. A request with reduced bytes says nothing about
+// the full size.
 func (s *Size) Succeeded(r Request) {
-	isAsLarge := r.Entries >= s.failed.Entries && r.Bytes >= s.failed.Bytes
+	isAsLarge := r.Entries >= s.failed.Entries && r.Bytes >= s.failed.Bytes && s.Limit(0).Bytes == RequestBytes
 	s.passed++
 	if s.failed.HasArrived || isAsLarge || s.passed >= 2*smallRequests {
 		*s = Size{}

@@ -39,6 +39,7 @@ func TestSize(t *testing.T) {
 		{"the entries have arrived", []step{arrive(1000, mib), repeat(3, arrive(16, mib)), small}, full},
 		{"their repetitions keep failing", []step{repeat(2, arrive(16, mib))}, half},
 		{"the entries arrive after the timeout", []step{timeOut(16, mib), arrive(16, mib), small}, half},
+		{"a reduced request passes at its second attempt", []step{shrink, timeOut(8, mib/2), accept(8, mib/2)}, Request{waiting, mib / 4}},
 		{"small requests succeed for a while", []step{shrink, repeat(smallRequests-1, small)}, half},
 		{"the full size is tried again", []step{shrink, repeat(smallRequests, small)}, full},
 		{"that trial fails", []step{shrink, fail(8, mib/2), repeat(smallRequests, small), fail(16, mib)}, Request{waiting, mib / 4}},

@@ -1,0 +1,136 @@
+package raft
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// leftoverDisk is a stumblingDisk with a snapshot that can't be read during the recovery.
+type leftoverDisk struct {
+	*stumblingDisk
+	unreadable string
+}
+
+func (d leftoverDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	if id == d.unreadable {
+		return nil, nil, syscall.ENOMEM
+	}
+	return d.stumblingDisk.Open(id)
+}
+
+// leftovers are what an earlier snapshot can leave on a server whose snapshot has the command a,
+// and whose log ends with b, at 4@2. Each function returns the ID of the snapshot that the recovery
+// can't read.
+var leftovers = map[string]func(*stage, *snapshotRecord) string{
+	"an unrestored snapshot": func(s *stage, record *snapshotRecord) string {
+		meta := s.storeStraySnapshot(entryID{9, 3})
+		record.items = recordItems{unrestoredItem(meta.ID)}
+		return meta.ID
+	},
+	"a snapshot that was being closed": func(s *stage, record *snapshotRecord) string {
+		record.items = recordItems{closingItem(entryID{9, 3})}
+		return s.storeStraySnapshot(entryID{9, 3}).ID
+	},
+	"a renamed snapshot": func(s *stage, record *snapshotRecord) string {
+		record.items = recordItems{unrestoredItem("former"), renamableItem(entryID{9, 3}, "former")}
+		return s.storeStraySnapshot(entryID{9, 3}).ID
+	},
+	"a refused snapshot, and a sink at the last entry": func(s *stage, record *snapshotRecord) string {
+		record.items = append(refusalItems(s.storeStraySnapshot(entryID{9, 3})), closingItem(entryID{4, 2}))
+		return ""
+	},
+}
+
+// storeStraySnapshot gives the stopped server n1 a snapshot with the old members.
+func (s *stage) storeStraySnapshot(last entryID) *SnapshotMeta {
+	n := s.node("n1")
+	n.disk.numbers[string(keyCurrentTerm)] = last.term
+	sink, err := createSnapshot(n.disk, last, configEntry{1, n.disk.snaps[0].meta.Configuration}, simTransport{n})
+	must(s.t, err)
+	_, err = io.WriteString(sink, "stray")
+	must(s.t, errors.Join(err, sink.Close()))
+	return &n.disk.snaps[len(n.disk.snaps)-1].meta
+}
+
+// stageWithLeftover returns a stage whose server n1 is stopped, and the disk for its recovery.
+func stageWithLeftover(t *testing.T, leave func(*stage, *snapshotRecord) string) (*stage, leftoverDisk) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
+	disk := s.node("n1").disk
+	record, err := loadSnapshotRecord(disk)
+	must(t, err)
+	unreadable := leave(s, &record)
+	must(t, record.save(disk))
+	return s, leftoverDisk{&stumblingDisk{simDisk: disk}, unreadable}
+}
+
+var onlyN1 = Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
+
+// Each call of the recovery fails in turn. If it returns nil all the same, or when it is repeated,
+// the next start must use it.
+func TestStartUsesTheRecoveryDespiteLeftovers(t *testing.T) {
+	for name, leave := range leftovers {
+		for _, hasFSM := range []bool{true, false} {
+			for call, hasFailed := 1, true; hasFailed; call++ {
+				s, d := stageWithLeftover(t, leave)
+				n := s.node("n1")
+				d.failIn, d.fail = call, func(string) error { return d.stumble() }
+				attempt := func() error {
+					var fsm FSM
+					if hasFSM {
+						fsm = stumblingJournal{new(journal), d.stumblingDisk}
+					}
+					return RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, onlyN1)
+				}
+				err := attempt()
+				hasFailed, d.failIn = d.failIn <= 0, 0
+				if err != nil {
+					if again := attempt(); again != nil {
+						t.Fatalf("%s, FSM %v, call %d (%v): the repetition fails: %v", name, hasFSM, call, err, again)
+					}
+				}
+				must(t, n.start())
+				if members := n.raft.configs.latest().config.Servers; len(members) != 1 {
+					t.Fatalf("%s, FSM %v, call %d (%v): the server starts with %v", name, hasFSM, call, err, members)
+				}
+				if s.perform("lead n1", "apply n1 c"); !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) {
+					t.Fatalf("%s, FSM %v, call %d (%v): the server has applied %v", name, hasFSM, call, err, n.fsm.cmds)
+				}
+			}
+		}
+	}
+}
+
+// forgetfulDisk is a store that lists no snapshot that ends at 4@2.
+type forgetfulDisk struct{ leftoverDisk }
+
+func (d forgetfulDisk) List() ([]*SnapshotMeta, error) {
+	listed, err := d.leftoverDisk.List()
+	return slices.DeleteFunc(listed, func(meta *SnapshotMeta) bool { return meta.Index == 4 }), err
+}
+
+func TestRecoveryKeepsTheLogIfTheStoreDropsItsSnapshot(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	err := RecoverCluster(s.conf("n1"), new(journal), d, d, forgetfulDisk{d}, simTransport{s.node("n1")}, onlyN1)
+	if last, _ := d.LastIndex(); err == nil || !strings.Contains(err.Error(), d.unreadable) || last != 4 {
+		t.Errorf("the recovery returns %v, and the log ends at %d", err, last)
+	}
+}
+
+// A start after a crash during Persist goes on from that snapshot if the FSM keeps its state.
+func TestUnfinishedSnapshotCanBeReplacedBeforeAnythingIsApplied(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1")
+	n := s.node("n1")
+	meta := n.disk.snaps[0].meta
+	editSnapshotRecord(n.disk, func(items recordItems) recordItems { return append(items, failedByIDItem(lastEntryOf(&meta), meta.ID)) })
+	conf := s.conf(n.id)
+	conf.NoSnapshotRestoreOnStart = true
+	s.conf = func(ServerID) *Config { return conf }
+	must(t, n.start())
+	if e := n.raft.fsm.snapshot(); e.err != nil {
+		t.Errorf("the FSM takes no snapshot: %v", e.err)
+	}
+}
