@@ -417,7 +417,9 @@ func (s *sim) recoverSurvivors() {
 		s.retire(sv)
 	}
 	s.runFor(time.Minute) // The messages in flight are lost.
-	n := 1 + s.rng.IntN(len(voters))
+	n := keepMostComplete(voters[:1+s.rng.IntN(len(voters))])
+	last := voters[0].node.disk.lastID()
+	s.check.commitByRecovery(last, last.term)
 	for _, sv := range voters[:n] {
 		s.recoverWith(sv, simList(voters[:n]...))
 		sv.idle = false
@@ -433,6 +435,24 @@ func (s *sim) recoverSurvivors() {
 		s.start(voters[n])
 		s.changeAndSettle(AddVoter, voters[n])
 	}
+}
+
+// keepMostComplete moves the servers with the most complete log to the front, and returns their
+// number. An operator recovers only those, or the others could elect one of themselves.
+func keepMostComplete(servers []*simServer) (n int) {
+	var best entryID
+	for _, sv := range servers {
+		if last := sv.node.disk.lastID(); last.atLeast(best) {
+			best = last
+		}
+	}
+	for i, sv := range servers {
+		if sv.node.disk.lastID() == best {
+			servers[n], servers[i] = sv, servers[n]
+			n++
+		}
+	}
+	return n
 }
 
 // isStoring reports whether a server is writing to its disk, or installing a snapshot. A recovery
@@ -752,7 +772,8 @@ type coordinated struct {
 	// isCrowded reports whether other groups use up the limit on concurrent elections; may be nil.
 	isCrowded func() bool
 
-	confirmed int // number of batched heartbeats that followers have confirmed
+	confirms  func(follower ServerID, term uint64) // is told of each confirmed heartbeat; may be nil
+	confirmed int                                  // number of batched heartbeats that followers have confirmed
 }
 
 // coordinate gives a Coordinator to each node of w that starts from now on.
@@ -839,6 +860,9 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 			if c.confirmed++; to.disk.numbers[string(keyCurrentTerm)] != term || to.raft.state != Follower {
 				breakf("%s confirms the leader of term %d, which it does not follow", to.id, term)
 			}
+			if c.confirms != nil {
+				c.confirms(to.id, term)
+			}
 		}
 		if back, arrives := c.travel(to.id, n.id); arrives {
 			settle(back, resp, err)
@@ -874,7 +898,7 @@ func TestSimGroups(t *testing.T) {
 			sv.conf.SnapshotInterval *= 10
 		}
 		c := coordinate(s.world, timeout)
-		c.isCrowded = func() bool { return s.rng.IntN(4) == 0 }
+		c.isCrowded, c.confirms = func() bool { return s.rng.IntN(4) == 0 }, s.audit.accepts
 		if err := s.play(); err != nil {
 			t.Errorf("%v\n(%s)", err, replayCommand(fmt.Sprintf("TestSimGroups -sim.first=%d -sim.seeds=1", seed)))
 		}
