@@ -219,9 +219,7 @@ func (a *aimer) limitReign(sv *simServer) {
 		a.tracef("# depose %s\n", sv.id)
 		a.endStalls()
 		a.stallFor(sv, 2*a.while())
-		for range a.rng.IntN(6) {
-			a.write(sv, func(error) {})
-		}
+		a.writeBurst(sv)
 		a.mendIn(a.around(2*a.reign), func() { a.poke(sv) })
 	})
 }
@@ -258,7 +256,7 @@ func (a *aimer) stop() {
 func (a *aimer) drawStrikes() {
 	all := []func(*simServer){
 		a.stall, a.stall, a.stall, a.poke, a.poke, a.raiseRival, a.raiseRival, a.bounce, a.crashInWrite, a.shutDown,
-		a.freeze, a.hangDisk, a.hangFSM, a.failWrites, a.failReads, func(*simServer) { a.releaseHeld() },
+		a.compactBehind, a.compactBehind, a.freeze, a.hangDisk, a.hangFSM, a.failWrites, a.failReads, func(*simServer) { a.releaseHeld() },
 	}
 	for len(a.strikes) < 2 {
 		a.strikes = slices.DeleteFunc(slices.Clone(all), func(func(*simServer)) bool { return a.rng.IntN(2) == 0 })

@@ -41,6 +41,7 @@ type auditedState struct {
 	hardState hardState
 	leads     bool
 	last      entryID
+	base      entryID // the snapshot's last entry
 	commit    uint64
 	members   Configuration
 
@@ -151,7 +152,7 @@ const bootstrapIndex = 1
 func (a *auditor) step(n *simNode) {
 	r, was := n.raft, a.before[n.id]
 	is := auditedState{
-		life: n.life, hardState: r.hardState, leads: r.state == Leader, last: r.log.last, commit: r.commit,
+		life: n.life, hardState: r.hardState, leads: r.state == Leader, last: r.log.last, base: r.log.snapshotEnd, commit: r.commit,
 		members: r.configs.latest().config, configIndex: r.configs.latest().index, reconfiguredAt: was.reconfiguredAt,
 		isCommitInDoubt: r.historyGuard.snapshotMayBeUncommitted || r.historyGuard.dispute != nil,
 	}
@@ -168,6 +169,7 @@ func (a *auditor) step(n *simNode) {
 	if !is.leads {
 		a.checkVote(r, was)
 		a.checkFollowerCommit(r, was, is)
+		a.checkKeptEntries(r, was, is)
 		return
 	}
 	a.checkMatches(r)
@@ -222,6 +224,28 @@ func (a *auditor) checkFollowerCommit(r *node, was, is auditedState) {
 	if is.commit > max(was.commit, r.log.snapshotEnd.index, verified, bootstrapIndex) {
 		breakf("%s commits %d, but the requests of term %d have verified only %d", r.localID, is.commit, is.hardState.term, verified)
 	}
+}
+
+// checkKeptEntries checks that a follower keeps what it has acknowledged to its present leader (R11),
+// and the entries that follow a new snapshot in its log (R10).
+func (a *auditor) checkKeptEntries(r *node, was, is auditedState) {
+	if is.last.index >= was.last.index {
+		return
+	}
+	if acknowledged := a.record(r.localID, is.hardState.term).acknowledged; is.last.index < acknowledged && acknowledged <= was.last.index {
+		breakf("%s cuts its log back to %v, although it has acknowledged %d in this term", r.localID, is.last, acknowledged)
+	}
+	if is.base.index > was.base.index && a.follows(was.last, is.base) {
+		breakf("%s drops the entries up to %v for the snapshot at %v, which they follow", r.localID, was.last, is.base)
+	}
+}
+
+// follows reports whether a log that ends with last has the entry id.
+func (a *auditor) follows(last, id entryID) bool {
+	for f := a.check.find(last); f != nil && last.index > id.index; f = a.check.find(last) {
+		last = entryID{last.index - 1, f.prev}
+	}
+	return last == id
 }
 
 // checkMatches checks that a leader counts only what a follower has acknowledged in its term (R6).

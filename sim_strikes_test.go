@@ -51,6 +51,14 @@ func (a *aimer) poke(subject *simServer) {
 	}
 }
 
+// writeBurst makes a few writes at once, or at times so many that the next leader's snapshot ends
+// among them.
+func (a *aimer) writeBurst(sv *simServer) {
+	for range a.rng.IntN([]int{6, 6, 30}[a.rng.IntN(3)]) {
+		a.write(sv, func(error) {})
+	}
+}
+
 // --- Disks and FSMs
 
 func (a *aimer) hangDisk(sv *simServer) {
@@ -80,6 +88,33 @@ func (a *aimer) failReads(sv *simServer) {
 	sv.node.raft.log.trimTo(0)
 	disk.readErr = syscall.EMFILE
 	a.mendIn(a.briefly(), func() { disk.readErr = nil })
+}
+
+// compactBehind lets the leader compact entries that a follower has stored, but whose
+// acknowledgements are lost. The follower then gets a snapshot that ends within its log.
+func (a *aimer) compactBehind(follower *simServer) {
+	lead := a.leader()
+	if lead == nil || lead.node == nil || a.pauses[lead.id] {
+		return
+	}
+	if follower == lead {
+		follower = a.servers[a.rng.IntN(len(a.servers))]
+	}
+	back, roundTrip := link{follower.id, lead.id}, 2*a.plan.latency+a.plan.sync+a.plan.apply
+	a.tracef("# cut %v\n", back)
+	a.cut[back] = true
+	if follower.node != nil && a.up(follower) {
+		follower.node.holdFSM = true // It would not even look at a snapshot of what it has applied.
+		a.mendIn(a.around(3*a.lossNotice()), follower.node.release)
+	}
+	a.writeBurst(lead)
+	a.mendIn(a.around(2*roundTrip), func() {
+		if !a.pauses[lead.id] {
+			a.snapshot(lead)
+		}
+		a.writeBurst(lead)
+	})
+	a.mendIn(a.around(5*roundTrip), func() { delete(a.cut, back) })
 }
 
 // --- Messages

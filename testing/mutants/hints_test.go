@@ -72,3 +72,37 @@ func TestHints(t *testing.T) {
 		t.Error("a malformed line was accepted")
 	}
 }
+
+func TestSimulatedMutantsExist(t *testing.T) {
+	s, err := readSimulated(filepath.Base(simulatedFile))
+	all, parseErr := parse(list)
+	if err != nil || parseErr != nil {
+		t.Fatal(err, parseErr)
+	}
+	for _, m := range all {
+		delete(s.names, m.name)
+	}
+	if len(s.names) > 0 {
+		t.Errorf("%s names mutants that mutants.txt lacks: %v", simulatedFile, s.names)
+	}
+}
+
+func TestTally(t *testing.T) {
+	for _, tt := range []struct {
+		result   result
+		isListed bool
+		verdict  string
+		want     tally
+	}{
+		{result{"TestA", 0}, false, "TestA", tally{}},
+		{result{"TestA", 40}, true, "TestA; TestSim within 40 seeds", tally{simulated: 1}},
+		{result{"", 900}, true, "TestSim within 900 seeds", tally{simulated: 1}},
+		{result{"TestA", 0}, true, "TestA; LOST BY TestSim", tally{lost: 1}},
+		{result{}, true, "SURVIVED: harm", tally{survived: 1}},
+	} {
+		var got tally
+		if verdict := got.add(mutant{what: "harm"}, tt.result, nil, tt.isListed); verdict != tt.verdict || got != tt.want {
+			t.Errorf("%+v, listed %v: %q and %+v, want %q and %+v", tt.result, tt.isListed, verdict, got, tt.verdict, tt.want)
+		}
+	}
+}

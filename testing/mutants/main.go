@@ -5,14 +5,16 @@
 //	go run ./testing/mutants                          # all mutants
 //	go run ./testing/mutants -run read                # mutants whose name or file matches
 //	go run ./testing/mutants -tests '^TestExplore$'   # only these tests of the root package
+//	go run ./testing/mutants -simulate                # also look for more that TestSim catches
 //
 // The command prints which test caught each fault, and fails if a fault survived. It records
 // these tests in hints.txt, and the next run tries them first. Commit that file when it
-// changes.
+// changes. The command also fails if TestSim no longer catches a fault in simulated.txt by itself.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -20,6 +22,7 @@ import (
 	"regexp"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -28,10 +31,11 @@ func main() {
 	which := flag.String("run", "", "only mutants whose name or file matches this regular expression")
 	tests := flag.String("tests", "", "run only the root package's tests whose name matches this regular expression, without -short")
 	parallel := flag.Int("parallel", runtime.NumCPU(), "how many mutants are tested in parallel")
+	simulatesAll := flag.Bool("simulate", false, "run TestSim on every mutant, and add those that it catches to simulated.txt")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := check(ctx, *which, *tests, *parallel); err != nil {
+	if err := check(ctx, *which, *tests, *parallel, *simulatesAll); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -40,7 +44,7 @@ func main() {
 // check tests the mutants, and returns an error if one survives. The parameter "which" is a regular
 // expression that selects the mutants. The parameter "tests" is a regular expression that selects
 // the tests; if it is empty, all tests run.
-func check(ctx context.Context, which, tests string, parallel int) error {
+func check(ctx context.Context, which, tests string, parallel int, simulatesAll bool) error {
 	match, err := regexp.Compile(which)
 	if err != nil {
 		return err
@@ -65,21 +69,35 @@ func check(ctx context.Context, which, tests string, parallel int) error {
 	if err != nil {
 		return err
 	}
-	survived, broken := testAll(ctx, l, all, parallel)
+	l.simulatesAll = simulatesAll
+	n := testAll(ctx, l, all, parallel)
 	fmt.Printf("\n%d mutants, %d caught, %d survived, %d could not be tested, %v\n",
-		len(all), len(all)-survived-broken, survived, broken, time.Since(start).Round(time.Second))
-	if err := l.hints.save(listed); err != nil {
+		len(all), len(all)-n.survived-n.broken, n.survived, n.broken, time.Since(start).Round(time.Second))
+	if tests == "" {
+		fmt.Printf("TestSim catches %d by itself, and has lost %d\n", n.simulated, n.lost)
+	}
+	if err := errors.Join(l.hints.save(listed), l.simulated.save(listed)); err != nil {
 		return err
 	}
-	if survived+broken > 0 || len(all) == 0 {
-		return fmt.Errorf("not all mutants were caught")
+	switch {
+	case n.survived+n.broken > 0 || len(all) == 0:
+		return errors.New("not all mutants were caught")
+	case n.lost > 0:
+		return fmt.Errorf("the simulator has become weaker: mend it, or say why and delete those mutants from %s", simulatedFile)
 	}
 	return ctx.Err()
 }
 
+// tally counts the mutants by their results.
+type tally struct {
+	survived, broken int
+	simulated        int // caught by TestSim
+	lost             int // on TestSim's list, but not caught by it
+}
+
 // testAll tests the mutants concurrently, and prints one line for each. The argument parallel
 // limits how many run at once.
-func testAll(ctx context.Context, l *lab, all []mutant, parallel int) (survived, broken int) {
+func testAll(ctx context.Context, l *lab, all []mutant, parallel int) (n tally) {
 	var mu sync.Mutex
 	var group sync.WaitGroup
 	slots := make(chan struct{}, max(parallel, 1))
@@ -88,21 +106,32 @@ func testAll(ctx context.Context, l *lab, all []mutant, parallel int) (survived,
 		group.Go(func() {
 			defer func() { <-slots }()
 			start := time.Now()
-			by, err := l.test(ctx, m)
+			r, err := l.test(ctx, m)
 			mu.Lock()
 			defer mu.Unlock()
-			verdict := by
-			switch {
-			case err != nil:
-				broken++
-				verdict = "NOT TESTED: " + err.Error()
-			case by == "":
-				survived++
-				verdict = "SURVIVED: " + m.what
-			}
+			verdict := n.add(m, r, err, l.seedsFor(m) == seedsToKeep)
 			fmt.Printf("%-38s %-5s %4.0fs  %s\n", m.name, m.rules, time.Since(start).Seconds(), verdict)
 		})
 	}
 	group.Wait()
-	return survived, broken
+	return n
+}
+
+// add counts a mutant's result, and describes it. isListed says that TestSim should have caught it.
+func (n *tally) add(m mutant, r result, err error, isListed bool) (verdict string) {
+	switch {
+	case err != nil:
+		n.broken++
+		return "NOT TESTED: " + err.Error()
+	case r.seeds > 0:
+		n.simulated++
+		return strings.TrimPrefix(fmt.Sprintf("%s; TestSim within %d seeds", r.caughtBy, r.seeds), "; ")
+	case r.caughtBy == "":
+		n.survived++
+		return "SURVIVED: " + m.what
+	case isListed:
+		n.lost++
+		return r.caughtBy + "; LOST BY TestSim"
+	}
+	return r.caughtBy
 }
