@@ -120,7 +120,9 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and
 // deletes the log once the snapshot is durable. An error before that point leaves the stores as
 // they were, except for entries that a start would discard too. If only the deletion fails, the
-// recovery is still complete. An interrupted recovery can safely be repeated.
+// recovery is still complete. An interrupted recovery can safely be repeated. If the recovery can't
+// use a snapshot that the server had stored but not yet restored, it goes on from the one before,
+// and so does the next start.
 //
 // fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
 // however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
