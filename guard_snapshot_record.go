@@ -80,6 +80,17 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
+// refusalsOfUnrestored returns the items that record the unrestored ones among the given snapshots
+// as refused.
+func (u *snapshotRecord) refusalsOfUnrestored(among []*SnapshotMeta) (refusals recordItems) {
+	for _, meta := range among {
+		if u.has(meta) {
+			refusals = refusals.with(refusalItems(meta))
+		}
+	}
+	return refusals
+}
+
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
 // makes it visible in the store.
 type snapshotClosedEvent struct {

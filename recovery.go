@@ -118,11 +118,11 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // fencing token that is an index can go back. The required version stays.
 //
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and
-// deletes the log once the snapshot is durable. An error before that point leaves the stores as
-// they were, except for entries that a start would discard too. If only the deletion fails, the
-// recovery is still complete. An interrupted recovery can safely be repeated. If the recovery can't
-// use a snapshot that the server had stored but not yet restored, it goes on from the one before,
-// and so does the next start.
+// deletes the log once the snapshot is durable and recorded. An error before the snapshot is durable
+// leaves the stores as they were, except for entries that a start would discard too. If only the
+// deletion fails, the recovery is still complete. A failed or interrupted recovery can safely be
+// repeated. If the recovery can't use a snapshot that the server had stored but not yet restored, it
+// goes on from the one before, and so does the next start.
 //
 // fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
 // however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
@@ -203,8 +203,10 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if hasNoData {
 		history.noDataSnapshot = last
 	}
-	// If the old record can't mislead the next start, that merely logs that entries were lost.
-	if err := recordRecovery(stable, snaps, snapshot, last, history); err != nil && record.canOverruleRecovery() {
+	if latest, err := loadSnapshotRecord(stable); err == nil { // the first read may have failed
+		record = latest
+	}
+	if err := record.correctForRecovery(stable, snaps, snapshot, last, history); err != nil {
 		return fmt.Errorf("failed to record the recovery's snapshot, and the log is kept: %w", err)
 	}
 	if err := admitWithoutLeader(stable); err != nil {

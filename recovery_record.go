@@ -8,40 +8,40 @@ import (
 // This file corrects the snapshotRecord during a recovery, so that the next start uses the
 // recovery's result.
 //
-// A recovery passes over a snapshot that it can't open or restore, if the log has not been reset to
-// that snapshot yet. The next start would try it again, perhaps with success, and come up with the
-// old members. So the recovery records such a snapshot as refused.
+// A recovery passes over a snapshot that it can't list, open or restore, if the log has not been
+// reset to that snapshot yet. The next start would try it again, perhaps with success, and come up
+// with the old members. So the recovery records such a snapshot as refused.
 
-// canOverruleRecovery reports whether the record has facts by which a start might choose another
-// snapshot than the recovery's.
-func (u *snapshotRecord) canOverruleRecovery() bool { return len(u.items) > 0 }
-
-// recordRecovery stores that the log continues the recovery's snapshot, which ends at last.
-func recordRecovery(stable StableStore, snaps SnapshotStore, snapshot string, last entryID, history historyRecord) error {
-	record, err := loadSnapshotRecord(stable)
-	if err != nil {
+// correctForRecovery stores that the log continues the recovery's snapshot, which ends at last. It
+// fails only if the old record could make a start choose another snapshot. Otherwise that start
+// merely logs that entries were lost.
+func (u *snapshotRecord) correctForRecovery(stable StableStore, snaps SnapshotStore, snapshot string, last entryID, history historyRecord) error {
+	hasItems, hasBase := len(u.items) > 0, u.base != "" // a store that rejects the key has neither
+	listed, err := listSnapshots(snaps)
+	if err != nil && hasItems {
+		return fmt.Errorf("failed to list snapshots: %w", err)
+	}
+	ahead := snapshotsAheadOf(listed, last)
+	mayMislead := hasItems || hasBase && (err != nil || len(ahead) > 0)
+	if hasItems {
+		if len(ahead) > 0 && len(snapshotsEndingAt(listed, last)) == 0 {
+			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
+				"remove that one from the store, and repeat the recovery", ahead[0].ID)
+		}
+		u.items = u.items.withRecovered(last, snapshot)
+		u.refuseAheadOf(last, withDamaged(listed, snaps))
+	}
+	u.base, u.history = snapshot, history
+	if err := u.save(stable); mayMislead {
 		return err
 	}
-	if record.canOverruleRecovery() {
-		listed, err := listSnapshots(snaps)
-		if err != nil {
-			return fmt.Errorf("failed to list snapshots: %w", err)
-		}
-		rivals := snapshotsAheadOf(listed, last)
-		if len(rivals) > 0 && len(snapshotsEndingAt(listed, last)) == 0 {
-			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
-				"remove that one from the store, and repeat the recovery", rivals[0].ID)
-		}
-		record.items = record.items.withRecovered(last, snapshot).withRefusals(rivals)
-	}
-	record.base, record.history = snapshot, history
-	return record.save(stable)
+	return nil
 }
 
 // correctForRecoveryInLog stores that a recovery without an FSM goes on from the snapshot with the
 // ID base, which is empty if there is none.
 func (u *snapshotRecord) correctForRecoveryInLog(stable StableStore, snaps SnapshotStore, logs LogStore, base string) error {
-	if !u.canOverruleRecovery() {
+	if len(u.items) == 0 {
 		return nil
 	}
 	listed, err := listSnapshots(snaps)
@@ -52,16 +52,26 @@ func (u *snapshotRecord) correctForRecoveryInLog(stable StableStore, snaps Snaps
 	if i := slices.IndexFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == base }); i >= 0 {
 		baseEnd = lastEntryOf(listed[i])
 	}
-	stored := slices.Clone(u.items)
-	u.dropItemsAfterRecovery(listed, logs) // the next start won't, because the log is no longer empty
-	u.followRenames(listed)
-	// A restored snapshot does no harm, since the log and the new entry follow it too.
-	isRestored := func(meta *SnapshotMeta) bool { return !u.has(meta) }
-	u.items = u.items.withRefusals(slices.DeleteFunc(snapshotsAheadOf(listed, baseEnd), isRestored))
+	all, stored := withDamaged(listed, snaps), slices.Clone(u.items)
+	u.dropItemsAfterRecovery(all, logs) // the next start won't, because the log is no longer empty
+	u.refuseAheadOf(baseEnd, all)
 	if slices.Equal(u.items, stored) {
 		return nil
 	}
 	return u.save(stable)
+}
+
+// refuseAheadOf records each unrestored snapshot as refused that a start might prefer to the one
+// that ends at chosen. known are the snapshots that the store shows; it may hide others for a while.
+func (u *snapshotRecord) refuseAheadOf(chosen entryID, known []*SnapshotMeta) {
+	u.followRenames(known)
+	for _, item := range u.items {
+		isHidden := item.kind == kindUnrestored && !hasSnapshotID(known, item.snapshot)
+		if isHidden && !u.items.has(renamableItem(chosen, item.snapshot)) {
+			u.items = u.items.with(recordItems{refusedItem(item.snapshot)})
+		}
+	}
+	u.items = u.items.with(u.refusalsOfUnrestored(snapshotsAheadOf(known, chosen)))
 }
 
 // snapshotsAheadOf returns the listed snapshots that a store may list before one that ends at id.
@@ -76,12 +86,4 @@ func (r recordItems) withRecovered(last entryID, snapshot string) recordItems {
 	return r.withoutFailure(last, snapshot).withoutCopies(last, snapshot).without(func(item recordItem) bool {
 		return item == closingItem(last) || item == unrestoredItem(snapshot) || item == refusedItem(snapshot)
 	})
-}
-
-// withRefusals returns the items, and those that record the given snapshots as refused.
-func (r recordItems) withRefusals(snapshots []*SnapshotMeta) recordItems {
-	for _, meta := range snapshots {
-		r = r.with(refusalItems(meta))
-	}
-	return r
 }

@@ -13,6 +13,12 @@ import (
 type leftoverDisk struct {
 	*stumblingDisk
 	unreadable string
+	isHidden   bool // that snapshot is not even listed
+}
+
+func (d leftoverDisk) List() ([]*SnapshotMeta, error) {
+	listed, err := d.stumblingDisk.List()
+	return slices.DeleteFunc(listed, func(meta *SnapshotMeta) bool { return d.isHidden && meta.ID == d.unreadable }), err
 }
 
 func (d leftoverDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
@@ -64,7 +70,7 @@ func stageWithLeftover(t *testing.T, leave func(*stage, *snapshotRecord) string)
 	must(t, err)
 	unreadable := leave(s, &record)
 	must(t, record.save(disk))
-	return s, leftoverDisk{&stumblingDisk{simDisk: disk}, unreadable}
+	return s, leftoverDisk{&stumblingDisk{simDisk: disk}, unreadable, false}
 }
 
 var onlyN1 = Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
@@ -102,6 +108,39 @@ func TestStartUsesTheRecoveryDespiteLeftovers(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestStartPassesOverASnapshotThatWasHiddenFromTheRecovery(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+		n := s.node("n1")
+		d.isHidden = true
+		must(t, RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, onlyN1))
+		must(t, n.start())
+		if members := n.raft.configs.latest().config.Servers; len(members) != 1 {
+			t.Errorf("FSM %v: the server starts with %v", fsm != nil, members)
+		}
+	}
+}
+
+// damagedJournal is an FSM and a store in which one snapshot's metadata can't be read.
+type damagedJournal struct {
+	*journal
+	leftoverDisk
+}
+
+func (j damagedJournal) damaged() []*SnapshotMeta {
+	meta, _, _ := j.simDisk.Open(j.unreadable)
+	return []*SnapshotMeta{meta}
+}
+
+func TestStartRemembersAnUnrestoredSnapshotThatItCannotList(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	d.isHidden = true
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	s.perform("start n1", "run", "crash n1")
+	s.newFSM = nil
+	s.expect("last=4@2", "start n1", "status n1")
 }
 
 // forgetfulDisk is a store that lists no snapshot that ends at 4@2.

@@ -26,6 +26,8 @@ type checker struct {
 	// hasSeveralLists is set after a separate bootstrap. First entries may then differ.
 	hasSeveralLists bool
 
+	hasRecovered bool // an episode has called RecoverCluster
+
 	// refused holds the commands whose callers got an error that says the command had no effect.
 	refused map[string]bool
 

@@ -420,6 +420,7 @@ func (s *sim) recoverSurvivors() {
 	n := keepMostComplete(voters[:1+s.rng.IntN(len(voters))])
 	last := voters[0].node.disk.lastID()
 	s.check.commitByRecovery(last, last.term)
+	s.check.hasRecovered = true
 	for _, sv := range voters[:n] {
 		s.recoverWith(sv, simList(voters[:n]...))
 		sv.idle = false

@@ -1,8 +1,10 @@
 package raft
 
 import (
+	"io"
 	"maps"
 	"slices"
+	"syscall"
 )
 
 // This file rehearses recoveries. A server that changes its snapshot writes to three stores, and a
@@ -10,24 +12,34 @@ import (
 // such write, the simulator recovers a copy of the disk and starts a node from it. The cluster does
 // not notice, and no random number is drawn.
 
-// rehearsalKind says which FSM a rehearsal gives to RecoverCluster. The kinds take turns.
-type rehearsalKind int
-
-const (
-	withHealthyFSM rehearsalKind = iota
-	withFailingFSM               // its first restore fails
-	withoutFSM
-	rehearsalKinds
-)
-
 // rehearsal is one recovery of a copy of a server's disk.
 type rehearsal struct {
 	check  *checker
 	server *simServer
-	kind   rehearsalKind
 	conf   Config
 	disk   *simDisk
-	fsm    *simFSM // the FSM of the recovery; nil for withoutFSM
+	record snapshotRecord // as it was before the recovery
+
+	// The rehearsals take turns with the four combinations of these two.
+	fsm       *simFSM // nil for a recovery without an FSM
+	isUnlucky bool    // the recovery can't open the unrestored snapshots
+
+	hasPassedOver bool // it has tried to open such a snapshot
+}
+
+// unluckyStore is the SnapshotStore that a rehearsal gives to RecoverCluster.
+type unluckyStore struct {
+	*simDisk
+	rehearsal *rehearsal
+}
+
+func (s unluckyStore) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := s.simDisk.Open(id)
+	if h := s.rehearsal; err == nil && h.isUnlucky && h.record.has(meta) {
+		h.hasPassedOver = true
+		return nil, nil, syscall.ENOMEM
+	}
+	return meta, state, err
 }
 
 // rehearseRecovery is called before a server's disk carries out the write op.
@@ -37,7 +49,10 @@ func (s *sim) rehearseRecovery(sv *simServer, op string) {
 		return
 	}
 	s.rehearsals++
-	h := &rehearsal{check: s.check, server: sv, kind: rehearsalKind(s.rehearsals) % rehearsalKinds, conf: *sv.conf, disk: sv.node.disk.copy()}
+	h := &rehearsal{check: s.check, server: sv, conf: *sv.conf, disk: sv.node.disk.copy(), isUnlucky: s.rehearsals%2 == 0}
+	if h.record = optionalSnapshotRecord(h.disk); s.rehearsals%4 < 2 {
+		h.fsm = new(simFSM)
+	}
 	h.conf.NoSnapshotRestoreOnStart, h.conf.RestoreCommittedLogs = false, false // the copy has no FSM and no commit index
 	if h.recover() {
 		s.count("rehearsed recovery")
@@ -59,26 +74,28 @@ func (d *simDisk) copy() *simDisk {
 	}
 }
 
-// recover reports whether the recovery has succeeded. It may refuse a disk without state, or with a
-// snapshot that no FSM has restored.
+// recover reports whether the recovery has succeeded.
 func (h *rehearsal) recover() bool {
-	d := h.disk
-	hasState, _ := HasExistingState(d, d, d)
-	hasUnrestored := len(optionalSnapshotRecord(d).items) > 0
+	d, mayRefuse := h.disk, h.mayRefuse()
 	var fsm FSM
-	if h.kind != withoutFSM {
-		restores := 0
-		h.fsm = &simFSM{fail: func() bool {
-			restores++
-			return h.kind == withFailingFSM && hasUnrestored && restores == 1
-		}}
+	if h.fsm != nil {
 		fsm = h.fsm
 	}
-	err := RecoverCluster(&h.conf, fsm, d, d, d, simTransport{h.server.node}, simList(h.server))
-	if err != nil && hasState && !hasUnrestored {
+	err := RecoverCluster(&h.conf, fsm, d, d, unluckyStore{d, h}, simTransport{h.server.node}, simList(h.server))
+	if err != nil && !mayRefuse {
 		breakf("a recovery of %s would fail: %v", h.server.id, err)
 	}
 	return err == nil
+}
+
+// mayRefuse reports whether a recovery may fail on the disk: if it is empty, or has an unrestored
+// snapshot and either no FSM to judge it, or no restored one to fall back to.
+func (h *rehearsal) mayRefuse() bool {
+	hasState, _ := HasExistingState(h.disk, h.disk, h.disk)
+	listed, _ := h.disk.List()
+	isReplacing := h.record.history.replacedSnapshot.index > 0 // the replaced snapshot is no fallback
+	hasFallback := hasSnapshotID(listed, h.record.base) && !isReplacing
+	return !hasState || slices.ContainsFunc(listed, h.record.has) && (h.fsm == nil || !hasFallback)
 }
 
 // start checks that the next start uses the recovery, and that this has the state of one history.
@@ -101,7 +118,7 @@ func (h *rehearsal) start() {
 	}
 	// A snapshot counts as kept once it is restored, which is before the record says so.
 	kept := h.check.books[id].kept
-	if want := (entryID{kept, h.check.termOf(kept)}); h.kind != withFailingFSM && !last.atLeast(want) {
+	if want := (entryID{kept, h.check.termOf(kept)}); !h.hasPassedOver && !last.atLeast(want) {
 		breakf("a recovery of %s would end at %v, and lose the committed entry %v", id, last, want)
 	}
 }

@@ -289,9 +289,12 @@ func (a *auditor) checkDurable(n *simNode) {
 	}
 }
 
-// checkConfiguration checks that the configuration in force is the last one in the log (R8).
+// checkConfiguration checks that the configuration in force is the last one in the log (R8). Only a
+// recovery puts another one into a snapshot.
 func (a *auditor) checkConfiguration(r *node) {
-	if want, got := a.configurationAt(r.log.last), r.configs.latest().index; want > r.log.snapshotEnd.index && got != want || want > 0 && got > want {
+	want, got := a.configurationAt(r.log.last), r.configs.latest().index
+	isRecovered := a.check.hasRecovered && want <= r.log.snapshotEnd.index && got == bootstrapIndex
+	if want > 0 && got != want && !isRecovered {
 		breakf("%s uses the configuration at %d, but the last one up to %v is at %d", r.localID, got, r.log.last, want)
 	}
 }
