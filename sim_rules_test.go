@@ -346,11 +346,12 @@ func (a *auditor) checkForwardedRead(r *node, cmd, answer any) {
 }
 
 // checkPromises checks that a majority is bound by a promise while a leader has a lease (R20). A
-// server that is down renews its promise when it starts.
-func (w *world) checkPromises(r *node) {
+// server that is down renews its promise when it starts. For one that has lost its disk, the
+// operator has to wait.
+func (s *sim) checkPromises(r *node) {
 	isBound := func(id ServerID) bool {
-		n := w.nodes[id]
-		return n != nil && (n.raft == nil || n.raft.leasePromise.holds(n.clock()))
+		n := s.nodes[id]
+		return n != nil && (n.raft == nil || n.raft.leasePromise.holds(n.clock()) || s.now.Before(s.server(id).forgets.promiseEnd))
 	}
 	if !hasMajority(r, r.configs.latest().config, isBound) {
 		breakf("%s has a lease, but no majority is bound by a promise", r.localID)
