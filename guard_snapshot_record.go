@@ -84,7 +84,7 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 // as refused.
 func (u *snapshotRecord) refusalsOfUnrestored(among []*SnapshotMeta) (refusals recordItems) {
 	for _, meta := range among {
-		if u.has(meta) {
+		if u.has(meta) && meta.ID != u.base { // a closingItem may match the base too
 			refusals = refusals.with(refusalItems(meta))
 		}
 	}
@@ -261,7 +261,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
 	listed, isUnfinishedCopy = u.afterReplacement(listed, term)
-	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
+	hasBase := u.hasBaseAmong(listed)
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
 			refused = append(refused, refusalItems(meta)...)
@@ -270,6 +270,11 @@ func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usa
 		}
 	}
 	return usable, refused, isUnfinishedCopy
+}
+
+// hasBaseAmong reports whether a start can do without the unrestored ones of the listed snapshots.
+func (u *snapshotRecord) hasBaseAmong(listed []*SnapshotMeta) bool {
+	return u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.

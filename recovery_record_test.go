@@ -45,6 +45,11 @@ var leftovers = map[string]func(*stage, *snapshotRecord) string{
 		record.items = recordItems{unrestoredItem("former"), renamableItem(entryID{9, 3}, "former")}
 		return s.storeStraySnapshot(entryID{9, 3}).ID
 	},
+	"a refused snapshot at the last entry": func(s *stage, record *snapshotRecord) string {
+		s.node("n1").disk.hasRevocableSinks = true // so that the start deletes it
+		record.items = refusalItems(s.storeStraySnapshot(entryID{4, 2}))
+		return ""
+	},
 	"a refused snapshot, and a sink at the last entry": func(s *stage, record *snapshotRecord) string {
 		record.items = append(refusalItems(s.storeStraySnapshot(entryID{9, 3})), closingItem(entryID{4, 2}))
 		return ""
@@ -76,7 +81,7 @@ func stageWithLeftover(t *testing.T, leave func(*stage, *snapshotRecord) string)
 var onlyN1 = Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
 
 // Each call of the recovery fails in turn. If it returns nil all the same, or when it is repeated,
-// the next start must use it.
+// the next two starts must use it.
 func TestStartUsesTheRecoveryDespiteLeftovers(t *testing.T) {
 	for name, leave := range leftovers {
 		for _, hasFSM := range []bool{true, false} {
@@ -102,7 +107,9 @@ func TestStartUsesTheRecoveryDespiteLeftovers(t *testing.T) {
 				if members := n.raft.configs.latest().config.Servers; len(members) != 1 {
 					t.Fatalf("%s, FSM %v, call %d (%v): the server starts with %v", name, hasFSM, call, err, members)
 				}
-				if s.perform("lead n1", "apply n1 c"); !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) {
+				s.perform("lead n1", "apply n1 c", "run", "crash n1")
+				must(t, n.start())
+				if s.perform("lead n1"); !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) {
 					t.Fatalf("%s, FSM %v, call %d (%v): the server has applied %v", name, hasFSM, call, err, n.fsm.cmds)
 				}
 			}
@@ -141,6 +148,16 @@ func TestStartRemembersAnUnrestoredSnapshotThatItCannotList(t *testing.T) {
 	s.perform("start n1", "run", "crash n1")
 	s.newFSM = nil
 	s.expect("last=4@2", "start n1", "status n1")
+}
+
+func TestStartDoesNotRefuseItsOnlySnapshotForAReadError(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	d.isHidden, d.snaps, d.entries = true, d.snaps[1:], nil
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	s.perform("start n1", "run")
+	if items := optionalSnapshotRecord(d).items; items.isRefused(d.unreadable) {
+		t.Errorf("the record has %v", items)
+	}
 }
 
 // forgetfulDisk is a store that lists no snapshot that ends at 4@2.
