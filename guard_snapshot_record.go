@@ -261,7 +261,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
 	listed, isUnfinishedCopy = u.afterReplacement(listed, term)
-	hasBase := u.hasBaseAmong(listed)
+	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
 			refused = append(refused, refusalItems(meta)...)
@@ -272,9 +272,18 @@ func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usa
 	return usable, refused, isUnfinishedCopy
 }
 
-// hasBaseAmong reports whether a start can do without the unrestored ones of the listed snapshots.
-func (u *snapshotRecord) hasBaseAmong(listed []*SnapshotMeta) bool {
-	return u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
+// itemsForDamaged returns the items that keep a later start, which may be able to read the damaged
+// snapshots, from taking an unrestored one for restored. This start passes over it, so it counts as
+// refused, unless the server has nothing else.
+func (u *snapshotRecord) itemsForDamaged(damaged, usable []*SnapshotMeta, logs LogStore) recordItems {
+	items := u.refusalsOfUnrestored(damaged)
+	if len(items) == 0 || len(usable) > 0 {
+		return items
+	}
+	if last, err := logs.LastIndex(); err == nil && last > 0 {
+		return items
+	}
+	return items.without(func(item recordItem) bool { return item.kind == kindRefused })
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.

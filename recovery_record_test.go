@@ -150,14 +150,13 @@ func TestStartRemembersAnUnrestoredSnapshotThatItCannotList(t *testing.T) {
 	s.expect("last=4@2", "start n1", "status n1")
 }
 
-func TestStartDoesNotRefuseItsOnlySnapshotForAReadError(t *testing.T) {
+func TestStartKeepsItsOnlySnapshotAfterAReadError(t *testing.T) {
 	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
-	d.isHidden, d.snaps, d.entries = true, d.snaps[1:], nil
+	d.isHidden, d.hasRevocableSinks, d.snaps, d.entries = true, true, d.snaps[1:], nil
 	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
-	s.perform("start n1", "run")
-	if items := optionalSnapshotRecord(d).items; items.isRefused(d.unreadable) {
-		t.Errorf("the record has %v", items)
-	}
+	s.perform("start n1", "run", "crash n1")
+	s.newFSM = nil
+	s.expect("applied=[stray]", "start n1", "status n1")
 }
 
 // forgetfulDisk is a store that lists no snapshot that ends at 4@2.
