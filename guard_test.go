@@ -824,3 +824,16 @@ func TestLateHeartbeatOfARefilledVoterRevealsNoLoss(t *testing.T) {
 		t.Error("the leader takes the same loss for a new one")
 	}
 }
+
+func TestLeaderRemembersThatAVoterHasAcknowledgedASnapshot(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "cut n3", "lead n1", "apply n1 a", "run", "snapshot n1", "run", "heal", "wait 50ms")
+	p := s.node("n1").raft.leadership.members.peer("n3")
+	for step := 0; p.progress.Match == 0 && step < 1000; step++ {
+		if !s.tick() {
+			s.perform("wait 100ms", "tick n1")
+		}
+	}
+	if end := s.node("n3").raft.log.snapshotEnd.index; end == 0 || p.lastKnownIndex() != end {
+		t.Errorf("n3 has a snapshot at %d, and the leader expects it to have %d", end, p.lastKnownIndex())
+	}
+}

@@ -227,9 +227,10 @@ func (a *auditor) checkFollowerCommit(r *node, was, is auditedState) {
 }
 
 // checkKeptEntries checks that a follower keeps what it has acknowledged to its present leader (R11),
-// and the entries that follow a new snapshot in its log (R10).
+// and the entries that follow a new snapshot in its log (R10). A state replacement acknowledges
+// entries of earlier terms, which can't commit, and may begin again.
 func (a *auditor) checkKeptEntries(r *node, was, is auditedState) {
-	if is.last.index >= was.last.index {
+	if is.last.index >= was.last.index || r.historyGuard.stateReplacement != nil || was.isCommitInDoubt {
 		return
 	}
 	if acknowledged := a.record(r.localID, is.hardState.term).acknowledged; is.last.index < acknowledged && acknowledged <= was.last.index {

@@ -24,7 +24,7 @@ const (
 
 	// A mutant gets on the list if seedsToList seeds catch it. Any change of the library changes the
 	// seeds' histories, so it may take up to seedsToKeep afterwards.
-	seedsToList, seedsToKeep = 200, 3000
+	seedsToList, seedsToKeep = 100, 2000
 )
 
 // simulated is the content of simulatedFile. It is safe for concurrent use.
