@@ -83,19 +83,20 @@ func (h *rehearsal) recover() bool {
 	}
 	err := RecoverCluster(&h.conf, fsm, d, d, unluckyStore{d, h}, simTransport{h.server.node}, simList(h.server))
 	if err != nil && !mayRefuse {
-		breakf("a recovery of %s would fail: %v", h.server.id, err)
+		breakf("a recovery of %s would fail: %v; its record is %+v", h.server.id, err, h.record)
 	}
 	return err == nil
 }
 
-// mayRefuse reports whether a recovery may fail on the disk: if it is empty, or has an unrestored
-// snapshot and either no FSM to judge it, or no restored one to fall back to.
+// mayRefuse reports whether a recovery may fail on the disk: if it is empty, or records an
+// unrestored snapshot, and there is either no FSM to judge that, or no restored one to fall back to.
 func (h *rehearsal) mayRefuse() bool {
 	hasState, _ := HasExistingState(h.disk, h.disk, h.disk)
 	listed, _ := h.disk.List()
-	isReplacing := h.record.history.replacedSnapshot.index > 0 // the replaced snapshot is no fallback
-	hasFallback := hasSnapshotID(listed, h.record.base) && !isReplacing
-	return !hasState || slices.ContainsFunc(listed, h.record.has) && (h.fsm == nil || !hasFallback)
+	isFallback := func(meta *SnapshotMeta) bool {
+		return meta.ID == h.record.base && !h.record.has(meta) && h.record.history.replacedSnapshot.index == 0
+	}
+	return !hasState || len(h.record.items) > 0 && (h.fsm == nil || !slices.ContainsFunc(listed, isFallback))
 }
 
 // start checks that the next start uses the recovery, and that this has the state of one history.
