@@ -189,3 +189,21 @@ func TestUnfinishedSnapshotCanBeReplacedBeforeAnythingIsApplied(t *testing.T) {
 		t.Errorf("the FSM takes no snapshot: %v", e.err)
 	}
 }
+
+// The leader's snapshot of a state replacement is stored, but can't be read. An older snapshot has
+// none of the entries since.
+func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+			disk := s.node("n1").disk
+			oldest, replacing := disk.snaps[0], s.storeStraySnapshot(entryID{7, 3})
+			record.base, record.items = s.storeStraySnapshot(entryID{9, 3}).ID, recordItems{unrestoredItem(replacing.ID)}
+			record.history.replacedSnapshot, record.history.replacingSnapshot = entryID{9, 3}, entryID{7, 3}
+			disk.snaps = slices.Insert(disk.snaps, 0, oldest)
+			return replacing.ID
+		})
+		if err := RecoverCluster(s.conf("n1"), fsm, d, d, d, simTransport{s.node("n1")}, onlyN1); err == nil {
+			t.Errorf("FSM %v: the recovery has succeeded", fsm != nil)
+		}
+	}
+}

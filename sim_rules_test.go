@@ -42,6 +42,7 @@ type auditedState struct {
 	leads     bool
 	last      entryID
 	base      entryID // the snapshot's last entry
+	durable   uint64
 	commit    uint64
 	members   Configuration
 
@@ -152,7 +153,7 @@ const bootstrapIndex = 1
 func (a *auditor) step(n *simNode) {
 	r, was := n.raft, a.before[n.id]
 	is := auditedState{
-		life: n.life, hardState: r.hardState, leads: r.state == Leader, last: r.log.last, base: r.log.snapshotEnd, commit: r.commit,
+		life: n.life, hardState: r.hardState, leads: r.state == Leader, last: r.log.last, base: r.log.snapshotEnd, durable: r.log.durable, commit: r.commit,
 		members: r.configs.latest().config, configIndex: r.configs.latest().index, reconfiguredAt: was.reconfiguredAt,
 		isCommitInDoubt: r.historyGuard.snapshotMayBeUncommitted || r.historyGuard.dispute != nil,
 	}
@@ -233,7 +234,8 @@ func (a *auditor) checkKeptEntries(r *node, was, is auditedState) {
 	if is.last.index >= was.last.index || r.historyGuard.stateReplacement != nil || was.isCommitInDoubt {
 		return
 	}
-	if acknowledged := a.record(r.localID, is.hardState.term).acknowledged; is.last.index < acknowledged && acknowledged <= was.last.index {
+	// A server with a new disk may have acknowledged more than it has stored since.
+	if acknowledged := a.record(r.localID, is.hardState.term).acknowledged; is.last.index < acknowledged && acknowledged <= was.durable {
 		breakf("%s cuts its log back to %v, although it has acknowledged %d in this term", r.localID, is.last, acknowledged)
 	}
 	if is.base.index > was.base.index && a.follows(was.last, is.base) {
