@@ -95,8 +95,7 @@ func TestTally(t *testing.T) {
 		want     tally
 	}{
 		{result{"TestA", 0}, false, "TestA", tally{}},
-		{result{"TestA", 40}, true, "TestA; TestSim within 40 seeds", tally{simulated: 1}},
-		{result{"", 900}, true, "TestSim within 900 seeds", tally{simulated: 1}},
+		{result{"", 900}, true, "TestSim, within 900 seeds", tally{simulated: 1}},
 		{result{"TestA", 0}, true, "TestA; LOST BY TestSim", tally{lost: 1}},
 		{result{}, true, "SURVIVED: harm", tally{survived: 1}},
 	} {

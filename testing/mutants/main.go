@@ -22,7 +22,6 @@ import (
 	"regexp"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 )
@@ -125,7 +124,7 @@ func (n *tally) add(m mutant, r result, err error, isListed bool) (verdict strin
 		return "NOT TESTED: " + err.Error()
 	case r.seeds > 0:
 		n.simulated++
-		return strings.TrimPrefix(fmt.Sprintf("%s; TestSim within %d seeds", r.caughtBy, r.seeds), "; ")
+		return fmt.Sprintf("TestSim, within %d seeds", r.seeds)
 	case r.caughtBy == "":
 		n.survived++
 		return "SURVIVED: " + m.what
