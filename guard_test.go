@@ -826,7 +826,12 @@ func TestLateHeartbeatOfARefilledVoterRevealsNoLoss(t *testing.T) {
 }
 
 func TestLeaderRemembersThatAVoterHasAcknowledgedASnapshot(t *testing.T) {
-	s := newStage(t).perform("cluster 3", "cut n3", "lead n1", "apply n1 a", "run", "snapshot n1", "run", "heal", "wait 50ms")
+	s := newStage(t).perform("cluster 3", "cut n3", "lead n1", "apply n1 a", "run", "snapshot n1", "run")
+	s.refuses = func(to ServerID, cmd any) bool { // nothing follows the snapshot
+		_, isAppend := cmd.(*AppendEntriesRequest)
+		return isAppend && to == "n3" && s.node("n3").raft.log.snapshotEnd.index > 0
+	}
+	s.perform("heal", "wait 50ms")
 	p := s.node("n1").raft.leadership.members.peer("n3")
 	for step := 0; p.progress.Match == 0 && step < 1000; step++ {
 		if !s.tick() {
