@@ -80,11 +80,18 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
+// mayPassOver reports whether the server loses nothing without a stored snapshot, because the FSM
+// has not restored it and the log does not continue it. has alone does not tell: a leader may send
+// the current snapshot again, and the items about that copy then match the original too.
+func (u *snapshotRecord) mayPassOver(listed *SnapshotMeta) bool {
+	return u.has(listed) && (listed.ID != u.base || u.items.isRefused(listed.ID))
+}
+
 // refusalsOfUnrestored returns the items that record the unrestored ones among the given snapshots
 // as refused.
 func (u *snapshotRecord) refusalsOfUnrestored(among []*SnapshotMeta) (refusals recordItems) {
 	for _, meta := range among {
-		if u.has(meta) && meta.ID != u.base { // a closingItem may match the base too
+		if u.mayPassOver(meta) {
 			refusals = refusals.with(refusalItems(meta))
 		}
 	}
@@ -261,7 +268,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
 	listed, isUnfinishedCopy = u.afterReplacement(listed, term)
-	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) || u.isReplacing(meta) })
+	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.mayPassOver(meta) || u.isReplacing(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
 			refused = append(refused, refusalItems(meta)...)

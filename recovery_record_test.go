@@ -207,3 +207,44 @@ func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
 		}
 	}
 }
+
+// stageReceivingItsOwnSnapshot returns a stage whose stopped server n1 was closing a second copy of
+// its current snapshot, which ends at 9@3, beyond its log.
+func stageReceivingItsOwnSnapshot(t *testing.T) (*stage, leftoverDisk) {
+	return stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+		disk := s.node("n1").disk
+		oldest := disk.snaps[0]
+		record.base, record.items = s.storeStraySnapshot(entryID{9, 3}).ID, recordItems{closingItem(entryID{9, 3})}
+		disk.snaps = slices.Insert(disk.snaps, 0, oldest)
+		return record.base
+	})
+}
+
+func TestNothingFallsBackBehindTheCurrentSnapshotWhileACopyIsClosed(t *testing.T) {
+	t.Parallel() // the start waits between its attempts to open the snapshot
+	for name, attempt := range map[string]func(*Config, leftoverDisk, Transport) error{
+		"a recovery": func(conf *Config, d leftoverDisk, trans Transport) error {
+			return RecoverCluster(conf, new(journal), d, d, d, trans, onlyN1)
+		},
+		"a recovery without an FSM": func(conf *Config, d leftoverDisk, trans Transport) error {
+			return RecoverCluster(conf, nil, d, d, d, trans, onlyN1)
+		},
+		"a start": func(conf *Config, d leftoverDisk, trans Transport) error {
+			_, err := newNode(conf, new(journal), d, d, d, trans)
+			return err
+		},
+	} {
+		s, d := stageReceivingItsOwnSnapshot(t)
+		if err := attempt(s.conf("n1"), d, simTransport{s.node("n1")}); !errors.Is(err, syscall.ENOMEM) {
+			t.Errorf("%s returns %v", name, err)
+		}
+	}
+}
+
+func TestRefusalHoldsWhileACopyOfTheCurrentSnapshotIsClosed(t *testing.T) {
+	current, refused := &SnapshotMeta{ID: "current", Index: 10, Term: 6}, &SnapshotMeta{ID: "refused", Index: 11, Term: 6}
+	record := snapshotRecord{base: current.ID, items: append(refusalItems(refused), closingItem(lastEntryOf(current)))}
+	if usable, _, _ := record.usableAtStart([]*SnapshotMeta{refused, current}, 6); !slices.Equal(usable, []*SnapshotMeta{current}) {
+		t.Errorf("a start may use %d snapshots, and prefers %s", len(usable), usable[0].ID)
+	}
+}
