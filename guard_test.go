@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file tests the guards for sole voters, suspended voters, differing lists of voters and the
@@ -841,4 +842,251 @@ func TestLeaderRemembersThatAVoterHasAcknowledgedASnapshot(t *testing.T) {
 	if end := s.node("n3").raft.log.snapshotEnd.index; end == 0 || p.lastKnownIndex() != end {
 		t.Errorf("n3 has a snapshot at %d, and the leader expects it to have %d", end, p.lastKnownIndex())
 	}
+}
+
+// A voter that has lost its log is suspended, unless the other voter has long been silent, so that
+// nothing could be committed without the first (R30).
+func TestNeededVoterKeepsItsVote(t *testing.T) {
+	for _, isLongSilent := range []bool{false, true} {
+		s := newStage(t)
+		s.do([]string{"cluster", "3"})
+		s.do([]string{"lead", "n1"})
+		l := s.node("n1").raft.leadership
+		wiped, other, longAgo := l.members.peer("n2"), l.members.peer("n3"), l.node.now.Add(-l.node.conf().HeartbeatTimeout)
+		l.handleSilentPeer(other, errHeartbeatRefused)
+		if isLongSilent {
+			other.contact.at = longAgo
+		}
+		if l.members.mayDemote(wiped) {
+			t.Error("n2 may lose its vote, although nothing commits without it")
+		}
+		l.noteLostEntries(wiped, 2, 0)
+		other.contact.at = longAgo // a suspension must last until the leader steps down
+		if got := wiped.isSuspended(); got == isLongSilent {
+			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
+		}
+	}
+}
+
+// A bound server that has a leader lets no outsider without a cluster ID raise its term (rule 8).
+func TestBoundServerRefusesOutsiderWithoutID(t *testing.T) {
+	member, outsider := serverRef{"n1", "a:1"}, serverRef{"n1", "b:1"}
+	members := configEntry{config: Configuration{Servers: []Server{{ID: member.id, Address: member.addr}}}}
+	c := clusterIdentity{record: clusterid.Record{Tag: clusterid.New(7).Binding()}}
+	for _, tt := range []struct {
+		name               string
+		from, leader       serverRef
+		tag                clusterid.Tag
+		raisesTerm, refuse bool
+	}{
+		{"an outsider", outsider, member, clusterid.None, true, true},
+		{"a member", member, outsider, clusterid.None, true, false},
+		{"no leader", outsider, serverRef{}, clusterid.None, true, false},
+		{"no term", outsider, member, clusterid.None, false, false},
+		{"a library without cluster IDs", outsider, member, clusterid.Absent, true, false},
+	} {
+		if got := c.screenUnknownSender(tt.from, tt.tag, tt.raisesTerm, standing{members: members, leader: tt.leader}); got != tt.refuse {
+			t.Errorf("%s: refused is %t, want %t", tt.name, got, tt.refuse)
+		}
+	}
+}
+
+// The server's log is 1@1 2@2 3@2 4@3, and its last command is at index 3.
+func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
+	command := func(term uint64, data string) []*Log { return []*Log{{Index: 3, Term: term, Data: []byte(data)}} }
+	for _, tt := range []struct {
+		name                 string
+		before               []string
+		prev                 entryID
+		entries              []*Log
+		answer               string
+		keepsAsking, rejoins bool
+	}{
+		{"same command", nil, entryID{2, 2}, command(2, "a"), "ok term=9 last=3", false, true},
+		{"request after the command", nil, entryID{4, 3}, nil, "no term=9 last=2", true, false},
+		{"request before the command", nil, entryID{2, 2}, nil, "ok term=9 last=2", true, false},
+		{"earlier conflict", nil, entryID{2, 9}, nil, "contradicts committed entries", false, false},
+		{"other term", nil, entryID{2, 2}, command(9, "a"), "contradicts committed entries", false, false},
+		{"other command", nil, entryID{2, 2}, command(2, "b"), errLedAlone.Error(), true, false},
+		{"busy FSM", []string{"holdfsm n1", "snapshot n1"}, entryID{2, 2}, command(2, "a"), errTooBusyToJoin.Error(), true, false},
+		{"snapshot of a later term", []string{"snapshot n1"}, entryID{2, 2}, command(2, "a"), "ok term=9 last=4", false, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1", "start n1", "lead n1")
+			n := s.perform(tt.before...).node("n1").raft
+			got := s.answerOf("n1", &AppendEntriesRequest{RPCHeader: headerFrom("n2"), Cluster: uint64(n.currentClusterID()), Term: 9,
+				PrevLogEntry: tt.prev.index, PrevLogTerm: tt.prev.term, Entries: tt.entries})
+			if !strings.Contains(got, tt.answer) {
+				t.Errorf("the answer is %q, want %q", got, tt.answer)
+			}
+			if asks := n.soleVoterGuard.lastCommand.Index > 0; asks != tt.keepsAsking || n.soleVoterGuard.mustNotLeadAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
+				t.Errorf("the server keeps asking: %t, is marked: %t, and its log ends at %v", asks, n.soleVoterGuard.mustNotLeadAlone(), n.log.last)
+			}
+		})
+	}
+}
+
+func TestUnreadableStoreIsNoEvidenceOfFollowing(t *testing.T) {
+	n := staged(t, "cluster 1").perform("apply n1 a", "crash n1", "start n1").node("n1")
+	n.raft.stable = &stumblingDisk{n.disk, 1}
+	if err := n.raft.soleVoterGuard.inferFollowedLeader(n.raft.hardState.term); !errors.Is(err, syscall.EIO) || n.raft.soleVoterGuard.mustNotLeadAlone() {
+		t.Errorf("an unreadable vote gives %v, and the server is marked: %t", err, n.raft.soleVoterGuard.mustNotLeadAlone())
+	}
+	n.raft.logs = &stumblingDisk{n.disk, 1}
+	if n.raft.soleVoterGuard.findLastCommand(); n.raft.soleVoterGuard.lastCommand.Index != 0 {
+		t.Error("an unreadable entry counts as the last command")
+	}
+}
+
+// The server may have acknowledged those entries to the leader of that term.
+func TestRejoinKeepsTheWholeTermOfTheLastCommand(t *testing.T) {
+	s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1")
+	must(t, s.node("n1").disk.StoreLog(&Log{Index: 4, Term: 2, Type: LogBarrier}))
+	n := s.perform("start n1", "lead n1").node("n1").raft
+	if n.rejoinLeader(serverRef{"n2", addrOf("n2")}); n.log.last != (entryID{4, 2}) {
+		t.Errorf("the log ends at %v, want 4@2", n.log.last)
+	}
+}
+
+func TestSuspensionEndsWithAProof(t *testing.T) {
+	// Each letter is one voter besides the leader and the wiped one. That voter has (a)nswered a
+	// new heartbeat, has also (s)tored a new entry, answers with a (f)ull log, has answered and is
+	// now (c)ut off, is (l)ate, or is (d)own.
+	for _, tt := range []struct {
+		others            string
+		counts, getsEntry bool
+	}{
+		{"a", true, false},
+		{"l", false, false},
+		{"d", false, false},
+		{"aaa", true, false},
+		{"aal", false, false}, // the late voter may be a candidate with the forgotten vote
+		{"aad", false, true},
+		{"sad", false, false},
+		{"ssd", true, false},
+		{"afd", true, false}, // no proof can come
+		{"scd", false, false},
+		{"add", false, false},
+		{"ad", false, true},
+	} {
+		s := newStage(t)
+		s.do([]string{"cluster", string(rune('2' + len(tt.others)))})
+		s.do([]string{"lead", "n1"})
+		l := s.node("n1").raft.leadership
+		wiped := l.members.peers[0]
+		l.noteLostEntries(wiped, 2, 0)
+		if tt.others[0] == 's' {
+			l.appendLocal([]*logFuture{newLogFuture(Log{Type: LogCommand})})
+			l.node.log.durable = l.node.log.last.index
+		}
+		for i, state := range tt.others {
+			p := l.members.peers[i+1]
+			if state != 'l' && state != 'd' {
+				p.contact.hear(l.node.now, l.reads.round)
+			}
+			switch state {
+			case 's':
+				p.progress.Match = l.node.log.last.index
+			case 'f':
+				p.health.observedConditions = health.NoEntries
+			case 'c', 'd':
+				p.contact.at = l.node.now.Add(-2 * l.node.conf().LeaderLeaseTimeout)
+			}
+		}
+		last := l.node.log.last
+		if l.advanceSuspensions(); wiped.isSuspended() == tt.counts || (l.node.log.last != last) != tt.getsEntry {
+			t.Errorf("%s: the voter is suspended: %t, and the log has grown from %v to %v", tt.others, wiped.isSuspended(), last, l.node.log.last)
+		}
+	}
+}
+
+func TestSuspensionDoesNotComeBack(t *testing.T) {
+	l := staged(t, "cluster 3").node("n1").raft.leadership
+	first, second := l.members.peers[0], l.members.peers[1]
+	l.noteLostEntries(first, 2, 0)
+	second.contact.hear(l.node.now, l.reads.round)
+	l.advanceSuspensions()
+	l.noteLostEntries(second, 2, 0)
+	if l.advanceSuspensions(); first.isSuspended() || !second.isSuspended() {
+		t.Errorf("the first voter is suspended: %t, and the second: %t", first.isSuspended(), second.isSuspended())
+	}
+}
+
+func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
+	for _, omitsIndex := range []bool{false, true} {
+		n := staged(t, "cluster 3").node("n1").raft
+		l, p := n.leadership, n.leadership.members.peers[0]
+		if omitsIndex {
+			p.health.reportedLastIndex = 0
+		}
+		l.sendHeartbeats()
+		beat := p.heartbeats.take()
+		n.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, beat, &AppendEntriesResponse{Term: l.term, Success: true}, nil})
+		l.confirmReads()
+		if isConfirmed := l.reads.confirmed >= beat.round; isConfirmed != omitsIndex {
+			t.Errorf("the transport omits the last index: %t; the read is confirmed: %t", omitsIndex, isConfirmed)
+		}
+	}
+}
+
+func TestLeaderWithoutVoteDoesNotKeepTheLastVoterSuspended(t *testing.T) {
+	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leadership
+	p := l.members.peers[0]
+	p.loss.suspension = suspension{firstRound: l.reads.round + 1, leaderLastIndex: l.node.log.last.index, since: l.node.now}
+	if l.advanceSuspensions(); p.isSuspended() {
+		t.Error("the last voter stays suspended")
+	}
+}
+
+func TestOverlongConfigurationIsNotReported(t *testing.T) {
+	n := staged(t, "cluster 3").node("n2").raft
+	req := &AppendEntriesRequest{Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Capabilities: AsksConfiguration}
+	if n.configurationFor(req) == nil {
+		t.Error("an ordinary configuration is not reported")
+	}
+	n.configs.latest().config.Servers[2].Address = ServerAddress(strings.Repeat("x", maxPeersLength))
+	if got := n.configurationFor(req); got != nil {
+		t.Errorf("the answer has %d bytes, which the leader would refuse", len(got))
+	}
+}
+
+// A follower may list the non-voter as a voter, at an address where nobody answers (R44).
+func TestNonvoterInContactIsNotGone(t *testing.T) {
+	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
+	l, listed := s.node("n1").raft.leadership, Server{Voter, "n4", "elsewhere"}
+	l.voterLists.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfterFailures}}
+	if l.voterLists.isGone(&l.members, listed, l.node.probeUnlistedVoter) {
+		t.Error("a non-voter that answers counts as gone")
+	}
+}
+
+// After a recovery by release 7, a member only offers the cluster's ID.
+func TestMemberThatOffersTheIDIsRecognized(t *testing.T) {
+	r, own := newLeaseStage(t, "3").node("n1").raft, clusterid.New(2)
+	r.wireClusterID.Store(uint64(own.Binding()))
+	for tag, isMember := range map[clusterid.Tag]bool{own.Offer(): true, clusterid.New(4).Offer(): false} {
+		if err := r.recognize(&ForwardResponse{Cluster: uint64(tag)}, nil); (err == nil) != isMember {
+			t.Errorf("with the tag %v and no entry to compare: %v", tag, err)
+		}
+	}
+}
+
+// A sole voter that was deposed while it added a second one protects its state without a time limit.
+func TestDeposedSoleVoterCountsAsRunning(t *testing.T) {
+	for _, wasAlone := range []bool{false, true} {
+		s := newLeaseStage(t, "3")
+		r := s.node("n2").raft
+		r.election.changeLeader(r.leader, serverRef{}, wasAlone)
+		r.leader = serverRef{}
+		if r.beginStep(s.now.Add(time.Hour)); r.voterState().isClusterRunning != wasAlone {
+			t.Errorf("an hour without a leader, after leading alone: %t", wasAlone)
+		}
+	}
+}
+
+// At the next start a second such snapshot would be mistaken for a recovery (R43).
+func TestSoleVoterThatFollowedDoesNotRepeatItsSnapshot(t *testing.T) {
+	s := newStage(t).perform("cluster 1", "deliver n2 n1 snapshot term=3 last=9@3 a", "deliver n2 n1 append term=3 prev=9@3 commit=9")
+	s.expect(ErrNothingNewToSnapshot.Error(), "snapshot n1", "results")
+	s.expect("n1 Follower  term=3", "crash n1", "start n1", "timeout n1", "status n1")
 }
