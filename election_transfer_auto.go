@@ -10,7 +10,10 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// --- Automatic transfers
+// This file decides when a leader transfers its leadership unasked, and to whom.
+//
+// R25: A leader starts a transfer on its own only if it has evidence that another server would be a
+// better leader.
 
 // transferReasons is the whole policy by which a leader gives up its leadership unasked (R25).
 // docs/reference/edge-cases.md lists them for users. If several reasons hold, the first one sets the

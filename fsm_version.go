@@ -32,7 +32,7 @@ import (
 //     required version.
 //
 // The required version stays with the data, through recoveries, restores and backups. Only a server
-// that has no data, and leaves its cluster for another, drops it (guard_sole_voter.go).
+// that has no data, and leaves its cluster for another, drops it (guard_merge.go).
 
 // ErrOldVersion reports a server whose Config.Version is below the version that its cluster
 // requires or is about to require. The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster]

@@ -9,6 +9,8 @@ import (
 	"testing"
 )
 
+// This file tests how a server gives up a state that its cluster has abandoned (R39).
+
 // pickyJournal refuses all snapshots while isRefusing is set.
 type pickyJournal struct {
 	*journal

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// --- Merging clusters of one
-
+// This file lets servers that were clusters of one join each other without losing a write.
+//
 // Suppose that A and B were each bootstrapped as a cluster of one. A bootstrap uses term 1, so each
 // leads term 2. B commits the write x at index 3. Then A adds B, with a configuration entry that
 // also has index 3 and term 2. If B simply followed A, the two logs would seem to match. B would

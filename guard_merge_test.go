@@ -9,6 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file tests how clusters of one server merge (R24).
+
 // Two servers are each bootstrapped as a single-server cluster. The clusters merge when one server
 // adds the other, or when each adds the other. They do not merge if data would be lost.
 func TestLoneLeadersBecomeOneCluster(t *testing.T) {

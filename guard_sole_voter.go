@@ -16,9 +16,8 @@ import (
 // follows the leader A without ever getting A's configuration. As soon as C misses A's heartbeats,
 // it elects itself, and commits writes that A and B never see.
 //
-// This file has two guards for servers that are their own only voter. The first keeps such a member
-// of a larger cluster from leading. The second, under "Merging clusters of one", lets servers that
-// really were clusters of their own join each other without losing a write (R24).
+// This file keeps such a member of a larger cluster from leading. Servers that really were clusters
+// of their own may join each other (guard_merge.go).
 //
 // A sole voter needs nobody's vote, so nobody can tell it that its configuration is wrong. The
 // configuration is wrong on a member that was bootstrapped alone by mistake, or recovered alone,

@@ -218,7 +218,7 @@ func (g *recoveryGuard) candidateClusterID() uint64 {
 
 // A voter without data has acknowledged no command, so its vote protects none. It deletes nothing
 // for a candidate, and gives up its log only when the candidate has become its leader (see
-// startOver in guard_sole_voter.go).
+// startOver in guard_merge.go).
 
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
 // 2). A server with another final ID does so only if it can then start over.
@@ -313,7 +313,7 @@ func unbindCluster(stable StableStore) error {
 //  1. Each recovery draws its term at random.
 //  2. A server that was recovered alone refuses the servers of another recovery, with an error that
 //     does not reveal its term. If it has no commands, it instead deletes its entries and follows
-//     their leader ("Starting over in another cluster" in guard_sole_voter.go).
+//     their leader ("Starting over in another cluster" in guard_merge.go).
 //  3. Any other server may adopt a term from the other history, which may have used the next term
 //     too. A candidate whose term is far above that of its last entry therefore skips some terms
 //     (see nextTerm).

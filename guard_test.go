@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file tests the guards for sole voters, suspended voters, differing lists of voters and the
-// survivors of a recovery, and the record of snapshots that the FSM has not restored.
+// This file tests the guards for cluster IDs, sole voters, suspended voters, differing lists of
+// voters and the survivors of a recovery, and the record of unrestored snapshots.
 
 // Server a is in term 3, and was bootstrapped alone. Its log ends at 5@2, and is durable.
 func TestSoleVoterGuardRules(t *testing.T) {

@@ -7,12 +7,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// This file gives a new cluster its first configuration, and admits empty servers to a cluster.
-
-// --- Bootstrapping
-//
-// This section writes a new cluster's first configuration, on a stopped or a running server, and
-// reads the state in the stores of a stopped server.
+// This file writes a new cluster's first configuration, on a stopped or a running server, and reads
+// the state in the stores of a stopped server.
 
 // BootstrapCluster writes the first configuration into the empty stores of a server, before
 // [NewRaft]. A cluster is bootstrapped only once. Either bootstrap one server and let it add the

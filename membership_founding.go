@@ -19,9 +19,7 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
-// --- Founding and admission
-//
-// This section implements JoinCluster: servers that know only a common list of addresses found a
+// This file implements JoinCluster: servers that know only a common list of addresses found a
 // cluster, and a server without a log joins an existing one. Package founding makes the decisions.
 //
 // R31: A server that is started with JoinCluster and has no log takes part in nothing. It rejects

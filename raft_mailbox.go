@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// --- Who takes a step
+// This file brings events to the main loop, and decides which goroutine takes their steps.
 
 // events is a node's mailbox, with the function that handles the queued events. They arrive in
 // three ways:

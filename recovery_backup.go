@@ -16,9 +16,7 @@ import (
 	"github.com/hashicorp/raft/internal/node/snapio"
 )
 
-// --- Backups
-//
-// This section backs up and restores a cluster's state, in the archive format of
+// This file backs up and restores a cluster's state, in the archive format of
 // github.com/hashicorp/raft-snapshot.
 
 // Backup writes an archive of the state to w. The archive includes every write that any server

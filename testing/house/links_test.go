@@ -34,6 +34,7 @@ var (
 	heading   = regexp.MustCompile(`(?m)^#+ (.*)\n`)
 	link      = regexp.MustCompile(`(?:\]\(|<img src=")([^):"]+)[)"]`) // without a colon, so not to another site
 	citation  = regexp.MustCompile(`(?:"([^"\\\n]+)\\?" in )?\b(docs/[\w/-]+\.md(?:#[\w-]+)?)`)
+	ruleLink  = regexp.MustCompile(`^\[\*\*(R\d+)\*\*\]\((.*?)\)`)
 	lineBreak = regexp.MustCompile(`\n\s*// `) // within a comment
 	notInName = regexp.MustCompile(`[^\w -]`)
 )
@@ -57,6 +58,23 @@ func TestLinksLeadSomewhere(t *testing.T) {
 			} else if anchor != "" && sections(read(t, page))[anchor] == "" {
 				t.Errorf("%s refers to %s, which is no heading", file, target)
 			}
+		}
+	}
+}
+
+// A file states a rule in a paragraph of comment that begins with the rule's number.
+func TestSafetyRulesLinkToTheirStatements(t *testing.T) {
+	enterRepository(t)
+	const page = "docs/internals/safety-rules.md"
+	for _, item := range strings.Split(read(t, page), "\n- ")[1:] {
+		match := ruleLink.FindStringSubmatch(item)
+		if match == nil {
+			t.Errorf("%s has a rule that does not begin with its number as a link: %s", page, item)
+			continue
+		}
+		rule, file := match[1], path.Join(path.Dir(page), match[2])
+		if !strings.Contains(read(t, file), "// "+rule+": ") {
+			t.Errorf("%s links %s to %s, in which no comment begins with %q", page, rule, file, rule+":")
 		}
 	}
 }
