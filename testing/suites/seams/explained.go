@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// document is the page of the manual that lists the intended differences.
-const document = "../../../docs/reference/custom-stores.md"
+// documents are the pages that list the intended differences. The manual has those on which the
+// author of a part must act.
+var documents = []string{"../../../docs/reference/custom-stores.md", "README.md"}
 
-// difference matches an item of that list. The item's text is the reason, written for users. Its
+// difference matches an item of such a list. The item's text is the reason, written for users. Its
 // last line is a comment that names the fact: <!-- seam: PART: FACT -->.
 var difference = regexp.MustCompile(`(?m)^- (.+(?:\n  .+)*?)\n  <!-- seam: (\w+): (.+) -->$`)
 
@@ -17,13 +18,15 @@ var difference = regexp.MustCompile(`(?m)^- (.+(?:\n  .+)*?)\n  <!-- seam: (\w+)
 // does not share. Each map key has two strings: the affected component, such as "FSM", and the
 // description of the behaviour.
 func explanations() (map[[2]string]string, error) {
-	text, err := os.ReadFile(document)
-	if err != nil {
-		return nil, err
-	}
 	reasons := map[[2]string]string{}
-	for _, m := range difference.FindAllStringSubmatch(string(text), -1) {
-		reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
+	for _, document := range documents {
+		text, err := os.ReadFile(document)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range difference.FindAllStringSubmatch(string(text), -1) {
+			reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
+		}
 	}
 	return reasons, nil
 }

@@ -32,8 +32,7 @@ func (r *row) differences() []breach {
 	})
 }
 
-// bad reports whether the row has a difference that docs/reference/custom-stores.md does not
-// explain.
+// bad reports whether the row has a difference that none of the documents explains.
 func (r *row) bad() bool { return len(r.differences()) > 0 && r.explained == "" }
 
 func (r *row) verdict() string {
