@@ -108,6 +108,7 @@ type snapshotClosedEvent struct {
 	done     func(snapshot string, err error)
 
 	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
+	isUnlisted  bool // a custom store opens the snapshot, but does not list it
 }
 
 // recordAndCloseSink durably records that a snapshot is not restored yet, and then closes the sink.
@@ -161,7 +162,8 @@ func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClos
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
-		e.mayBeListed = !s.fsm.unfinishedSnapshots.canOpen(sink.ID())
+		e.isUnlisted = s.fsm.unfinishedSnapshots.canOpen(sink.ID())
+		e.mayBeListed = !e.isUnlisted
 	}
 	if e.err == nil || !isListed {
 		return
@@ -182,6 +184,10 @@ func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClos
 // If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start
 // can tell whether the snapshot survived, so the node can safely neither use the snapshot nor
 // ignore it.
+//
+// If the write fails, the stored closingItem still stands for the snapshot, which can be restored,
+// and may free space. But a store that does not list the snapshot, like Vault's, would then list the
+// FSM's live state with that last entry, and a start would take that state for unrestored.
 func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if e.isBroken {
 		e.done(e.snapshot, e.err)
@@ -194,7 +200,14 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 		return
 	}
 	n.snapshotSchedule.retry.gainComplete()
-	n.writer.whenStableStoreSynced(func(error) { e.done(e.snapshot, nil) })
+	n.writer.whenStableStoreSynced(func(err error) {
+		if err != nil && e.isUnlisted {
+			n.base.removeItem(unrestoredItem(e.snapshot))
+			e.done(e.snapshot, fmt.Errorf("failed to record snapshot: %w", err))
+			return
+		}
+		e.done(e.snapshot, nil)
+	})
 }
 
 // --- Keeping the old snapshots until the FSM has accepted the new one
@@ -279,18 +292,21 @@ func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usa
 	return usable, refused, isUnfinishedCopy
 }
 
-// itemsForDamaged returns the items that keep a later start, which may be able to read the damaged
-// snapshots, from taking an unrestored one for restored. This start passes over it, so it counts as
-// refused, unless the server has nothing else.
-func (u *snapshotRecord) itemsForDamaged(damaged, usable []*SnapshotMeta, logs LogStore) recordItems {
-	items := u.refusalsOfUnrestored(damaged)
-	if len(items) == 0 || len(usable) > 0 {
-		return items
+// refusalsOfDamaged returns the items that keep a later start, which may be able to read the damaged
+// snapshots, from using an unrestored one that this start passes over. If the server has nothing
+// else, it returns an error instead, because a refused snapshot is deleted.
+func (u *snapshotRecord) refusalsOfDamaged(damaged, usable []*SnapshotMeta, logs LogStore) (recordItems, error) {
+	i := slices.IndexFunc(damaged, func(meta *SnapshotMeta) bool { return u.has(meta) && !u.items.isRefused(meta.ID) })
+	if i >= 0 && len(usable) == 0 {
+		last, err := logs.LastIndex()
+		if err != nil {
+			return nil, fmt.Errorf("failed to get last log index: %w", err)
+		}
+		if last == 0 {
+			return nil, fmt.Errorf("snapshot %s %w; %s", damaged[i].ID, errOnlyCopy, remedy)
+		}
 	}
-	if last, err := logs.LastIndex(); err == nil && last > 0 {
-		return items
-	}
-	return items.without(func(item recordItem) bool { return item.kind == kindRefused })
+	return u.refusalsOfUnrestored(damaged), nil
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.

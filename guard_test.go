@@ -1090,3 +1090,30 @@ func TestSoleVoterThatFollowedDoesNotRepeatItsSnapshot(t *testing.T) {
 	s.expect(ErrNothingNewToSnapshot.Error(), "snapshot n1", "results")
 	s.expect("n1 Follower  term=3", "crash n1", "start n1", "timeout n1", "status n1")
 }
+
+// unlistingJournal is an FSM and a store that, like Vault's, does not list a received snapshot.
+type unlistingJournal struct {
+	*journal
+	*simDisk
+}
+
+func (unlistingJournal) List() ([]*SnapshotMeta, error) { return nil, nil }
+
+// A start would take the restored state, which such a store lists, for the sink that was being closed.
+func TestUnlistedSnapshotIsRestoredOnlyOnceItIsRecorded(t *testing.T) {
+	s := newStage(t)
+	s.newFSM = func(n *simNode) FSM { return unlistingJournal{n.fsm, n.disk} }
+	n := s.perform("cluster 3").node("n2")
+	n.disk.fail = func(op string) error {
+		if op == "set" && len(n.disk.snaps) > 0 {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	s.perform("deliver n1 n2 snapshot term=2 last=3@2 a", "run")
+	if len(n.disk.snaps) != 1 || len(n.fsm.cmds) > 0 {
+		t.Errorf("the store has %d snapshots, and the FSM has %q", len(n.disk.snaps), n.fsm.cmds)
+	}
+	n.disk.fail = nil
+	s.expect("n2: wrote unrestored=[]", "wait 5s n2")
+}

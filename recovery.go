@@ -445,18 +445,13 @@ func discardUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStor
 }
 
 // checkRecovered returns an error if a damaged snapshot is newer than the state from which a
-// cluster is being recovered. The server would refuse to start while that snapshot exists. Nor may
-// that state be older than both snapshots of a state replacement, since the log continues one of them.
+// cluster is being recovered. The server would refuse to start while that snapshot exists.
 func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error {
 	list, err := listSnapshots(snaps)
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
 	record := optionalSnapshotRecord(stable)
-	if m := record.history; !last.atLeast(m.replacingSnapshot) && !last.atLeast(m.replacedSnapshot) {
-		return fmt.Errorf("%w: the log continues the snapshot at %v, and an older one ends at %v; correct the cause, and try again",
-			errNoUsableSnapshot, m.replacingSnapshot, last)
-	}
 	list, _, _ = record.usableAtStart(list, 0)
 	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+

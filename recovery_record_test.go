@@ -150,11 +150,14 @@ func TestStartRemembersAnUnrestoredSnapshotThatItCannotList(t *testing.T) {
 	s.expect("last=4@2", "start n1", "status n1")
 }
 
-func TestStartKeepsItsOnlySnapshotAfterAReadError(t *testing.T) {
+// The server would go on empty, and a later start would put the snapshot in place of its new log.
+func TestStartRefusesWhileItsOnlySnapshotCannotBeRead(t *testing.T) {
 	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
 	d.isHidden, d.hasRevocableSinks, d.snaps, d.entries = true, true, d.snaps[1:], nil
 	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
-	s.perform("start n1", "run", "crash n1")
+	if err := s.node("n1").start(); !errors.Is(err, errOnlyCopy) {
+		t.Fatalf("the start returns %v", err)
+	}
 	s.newFSM = nil
 	s.expect("applied=[stray]", "start n1", "status n1")
 }
@@ -205,6 +208,24 @@ func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
 		if err := RecoverCluster(s.conf("n1"), fsm, d, d, d, simTransport{s.node("n1")}, onlyN1); err == nil {
 			t.Errorf("FSM %v: the recovery has succeeded", fsm != nil)
 		}
+	}
+}
+
+// A state replacement has begun, and the server's own snapshot is damaged for good.
+func TestRecoveryWorksOnceTheSnapshotThatItNamesIsRemoved(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s := newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=2 last=3@2 a", "deliver n1 n2 append term=2 prev=3@2 commit=3",
+			"deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4 commit=9",
+			"deliver n3 n2 snapshot term=4 last=5@2 older", "deliver n3 n2 snapshot term=4 last=5@2 older", "cut n2", "crash n2")
+		n := s.node("n2")
+		d, alone := n.disk, Configuration{[]Server{{Voter, n.id, n.addr}}}
+		damaged := leftoverDisk{&stumblingDisk{simDisk: d}, d.snaps[1].meta.ID, false}
+		if err := RecoverCluster(s.conf(n.id), fsm, d, d, damaged, simTransport{n}, alone); err == nil || !strings.Contains(err.Error(), damaged.unreadable) {
+			t.Fatalf("FSM %v: the recovery returns %v", fsm != nil, err)
+		}
+		d.snaps = d.snaps[:1]
+		must(t, RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, alone))
+		s.expect("applied=[a]", "start n2", "lead n2", "status n2")
 	}
 }
 
