@@ -202,8 +202,8 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.snapshotSchedule.retry.gainComplete()
 	n.writer.whenStableStoreSynced(func(err error) {
 		if err != nil && e.isUnlisted {
-			n.base.removeItem(unrestoredItem(e.snapshot))
-			e.done(e.snapshot, fmt.Errorf("failed to record snapshot: %w", err))
+			n.base.recordRefused(e.snapshot) // the node goes on without it, even if the store lists it later
+			e.done(e.snapshot, err)
 			return
 		}
 		e.done(e.snapshot, nil)

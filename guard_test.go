@@ -1115,5 +1115,5 @@ func TestUnlistedSnapshotIsRestoredOnlyOnceItIsRecorded(t *testing.T) {
 		t.Errorf("the store has %d snapshots, and the FSM has %q", len(n.disk.snaps), n.fsm.cmds)
 	}
 	n.disk.fail = nil
-	s.expect("n2: wrote unrestored=[]", "wait 5s n2")
+	s.expect("refused "+n.disk.snaps[0].meta.ID, "wait 5s n2")
 }
