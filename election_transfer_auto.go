@@ -13,7 +13,8 @@ import (
 // This file decides when a leader transfers its leadership unasked, and to whom.
 //
 // R25: A leader starts a transfer on its own only if it has evidence that another server would be a
-// better leader.
+// better leader. There is one exception: after a minute of inherited backlog, not counting a replay or
+// one long command, a voter that can't report on its FSM need only keep up with the log.
 
 // transferReasons is the whole policy by which a leader gives up its leadership unasked (R25).
 // docs/reference/edge-cases.md lists them for users. If several reasons hold, the first one sets the
