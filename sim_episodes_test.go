@@ -126,7 +126,7 @@ func (s *sim) slowDown(sv *simServer) {
 	c.CommitTimeout, c.SnapshotInterval = time.Second/2, 5*time.Second
 	if s.up(sv) {
 		own := *c
-		sv.node.raft.config.Store(&own)
+		sv.node.step(reloadedEvent{sv.node.raft.config.Swap(&own), &own})
 	}
 }
 
