@@ -481,10 +481,14 @@ func (c *checker) keeps(v *view, b *book) {
 		breakf("%s has %d@%d instead of %d@%d, which it had", v.id, b.kept, term, b.kept, c.termOf(b.kept))
 	}
 	c.keepsOnDisk(v, b)
-	if at := min(v.durable, c.last()); at > b.kept {
-		if term, ok := v.log.term(at); ok && term == c.termOf(at) {
-			b.kept = at
-		}
+	// Until the server has stored the term that committed an entry, a leader of an earlier term may
+	// still overwrite its copy.
+	at := min(v.durable, c.last())
+	for at > b.kept && c.counted[at] > b.term {
+		at--
+	}
+	if term, ok := v.log.term(at); ok && at > b.kept && term == c.termOf(at) {
+		b.kept = at
 	}
 }
 
