@@ -80,9 +80,9 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
-// mayPassOver reports whether the server loses nothing without a stored snapshot, because the FSM
-// has not restored it and the log does not continue it. has alone does not tell: a leader may send
-// the current snapshot again, and the items about that copy then match the original too.
+// mayPassOver reports whether a start or a recovery can do without a stored snapshot that the FSM has
+// not restored. That excludes the current snapshot, unless the FSM has refused it: a leader may send
+// it again, and the items about that copy then match the original too.
 func (u *snapshotRecord) mayPassOver(listed *SnapshotMeta) bool {
 	return u.has(listed) && (listed.ID != u.base || u.items.isRefused(listed.ID))
 }
@@ -185,9 +185,10 @@ func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClos
 // can tell whether the snapshot survived, so the node can safely neither use the snapshot nor
 // ignore it.
 //
-// If the write fails, the stored closingItem still stands for the snapshot, which can be restored,
-// and may free space. But a store that does not list the snapshot, like Vault's, would then list the
-// FSM's live state with that last entry, and a start would take that state for unrestored.
+// If the record can't be written, the restore normally goes ahead, since it may free space, and the
+// stored closingItem still stands for the snapshot. It is given up if the store does not list the
+// snapshot, like Vault's. Such a store would list the restored state itself, and after a crash the
+// closingItem would make a start take that state for an unrestored snapshot.
 func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if e.isBroken {
 		e.done(e.snapshot, e.err)
