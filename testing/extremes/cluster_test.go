@@ -123,6 +123,11 @@ func (c *cluster) serve() {
 	}
 }
 
+// maxDials is how often a server may dial in 30 s without its two peers. The fastest regular retry
+// is that of a follower that has lost its leader: it asks each peer up to ten times a second, until
+// its HeartbeatTimeout has passed. A busy loop dials far more often.
+const maxDials = 1000
+
 // live lets the cluster serve, take snapshots and idle. The last server then waits alone.
 func (c *cluster) live() {
 	c.t.Helper()
@@ -138,7 +143,7 @@ func (c *cluster) live() {
 		must(c.t, node.Shutdown(c.within(time.Second)))
 	}
 	c.dials.Store(0)
-	if time.Sleep(30 * time.Second); c.dials.Load() > 300 {
+	if time.Sleep(30 * time.Second); c.dials.Load() > maxDials {
 		c.t.Errorf("a server without peers has dialed %d times in 30 s", c.dials.Load())
 	}
 }
