@@ -80,6 +80,11 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
+// isPending reports whether the record has neither a restore nor a refusal of a stored snapshot.
+func (u *snapshotRecord) isPending(listed *SnapshotMeta) bool {
+	return u.has(listed) && !u.items.isRefused(listed.ID)
+}
+
 // mayPassOver reports whether a start or a recovery can do without a stored snapshot that the FSM has
 // not restored. That excludes the current snapshot, unless the FSM has refused it: a leader may send
 // it again, and the items about that copy then match the original too.
@@ -297,7 +302,7 @@ func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usa
 // snapshots, from using an unrestored one that this start passes over. If the server has nothing
 // else, it returns an error instead, because a refused snapshot is deleted.
 func (u *snapshotRecord) refusalsOfDamaged(damaged, usable []*SnapshotMeta, logs LogStore) (recordItems, error) {
-	i := slices.IndexFunc(damaged, func(meta *SnapshotMeta) bool { return u.has(meta) && !u.items.isRefused(meta.ID) })
+	i := slices.IndexFunc(damaged, u.isPending)
 	if i >= 0 && len(usable) == 0 {
 		last, err := logs.LastIndex()
 		if err != nil {
@@ -308,6 +313,30 @@ func (u *snapshotRecord) refusalsOfDamaged(damaged, usable []*SnapshotMeta, logs
 		}
 	}
 	return u.refusalsOfUnrestored(damaged), nil
+}
+
+var errMayBeRestored = errors.New("can't be used, but the FSM may have restored it before the server stopped: " +
+	"try again if the cause has passed; otherwise " + emptyTheFSM)
+
+// checkOwnState is for an FSM with NoSnapshotRestoreOnStart on a server without a usable snapshot.
+// The log would be replayed onto that FSM's state, which is wrong if it has restored one of the
+// unusable snapshots, or a part of one.
+func (u *snapshotRecord) checkOwnState(unusable []*SnapshotMeta) error {
+	if i := slices.IndexFunc(unusable, u.isPending); i >= 0 {
+		return fmt.Errorf("snapshot %s %w", unusable[i].ID, errMayBeRestored)
+	}
+	return nil
+}
+
+// checkOwnStateForRecovery is checkOwnState for a stopped server. A recovery fails in any case if
+// the store lists snapshots and none of them works, so only damaged metadata is left to check.
+func checkOwnStateForRecovery(stable StableStore, snaps SnapshotStore) error {
+	listed, err := usableSnapshotStore{watchedSnapshots: &watchedSnapshots{SnapshotStore: snaps}, stable: stable}.List()
+	if err != nil || len(listed) > 0 {
+		return err
+	}
+	record := optionalSnapshotRecord(stable)
+	return record.checkOwnState(withDamaged(nil, snaps))
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.

@@ -155,6 +155,11 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
+	if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
+		if err := checkOwnStateForRecovery(stable, snaps); err != nil {
+			return err
+		}
+	}
 	if fsm == nil {
 		return recoverInLog(conf, logs, stable, snaps, trans, configuration)
 	}

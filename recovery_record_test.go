@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // leftoverDisk is a stumblingDisk with a snapshot that can't be read during the recovery.
@@ -160,6 +162,64 @@ func TestStartRefusesWhileItsOnlySnapshotCannotBeRead(t *testing.T) {
 	}
 	s.newFSM = nil
 	s.expect("applied=[stray]", "start n1", "status n1")
+}
+
+// unopenedJournal is an FSM and a store in which one snapshot is listed, but can't be read.
+type unopenedJournal struct {
+	*journal
+	leftoverDisk
+}
+
+// stageWithKeptState returns a stage whose stopped server n1 has NoSnapshotRestoreOnStart, its whole
+// log, and one snapshot, which it may have restored before it crashed.
+func stageWithKeptState(t *testing.T) (*stage, leftoverDisk) {
+	s := newStage(t).perform("option trailing=10", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
+	d := leftoverDisk{&stumblingDisk{simDisk: s.node("n1").disk}, s.storeStraySnapshot(entryID{9, 3}).ID, false}
+	d.snaps = d.snaps[1:]
+	must(t, (&snapshotRecord{items: recordItems{unrestoredItem(d.unreadable)}}).save(d))
+	conf := s.conf("n1")
+	conf.NoSnapshotRestoreOnStart = true
+	s.conf = func(ServerID) *Config { return conf }
+	return s, d
+}
+
+func TestStartDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
+	race.Synctest(t, testStartWithKeptState) // a start repeats a failing Open for seconds
+}
+
+func testStartWithKeptState(t *testing.T) {
+	for name, faulty := range map[string]func(leftoverDisk) FSM{
+		"the FSM fails":              func(leftoverDisk) FSM { return &durableFSM{refuses: 1} },
+		"the state can't be read":    func(d leftoverDisk) FSM { return unopenedJournal{new(journal), d} },
+		"the metadata can't be read": func(d leftoverDisk) FSM { d.isHidden = true; return damagedJournal{new(journal), d} },
+	} {
+		for _, hasPassed := range []bool{true, false} {
+			s, d := stageWithKeptState(t)
+			n := s.node("n1")
+			s.newFSM = func(*simNode) FSM { return faulty(d) }
+			if err := n.start(); !errors.Is(err, errMayBeRestored) {
+				t.Errorf("%s: the start returns %v", name, err)
+			} else if hasPassed {
+				s.newFSM = nil
+				s.expect("applied=[stray]", "start n1", "status n1")
+			} else { // the operator follows the advice
+				s.conf(n.id).NoSnapshotRestoreOnStart = false
+				s.expect("last=4@2", "start n1", "status n1")
+			}
+		}
+	}
+}
+
+func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithKeptState(t)
+		d.isHidden = true
+		err := RecoverCluster(s.conf("n1"), fsm, d, d, damagedJournal{leftoverDisk: d}, simTransport{s.node("n1")}, onlyN1)
+		if !errors.Is(err, errMayBeRestored) {
+			t.Errorf("FSM %v: the recovery returns %v", fsm != nil, err)
+		}
+		s.expect("applied=[stray]", "start n1", "status n1")
+	}
 }
 
 // forgetfulDisk is a store that lists no snapshot that ends at 4@2.
