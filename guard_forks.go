@@ -490,10 +490,7 @@ func (m historyRecord) withoutReplacement() historyRecord {
 // --- An FSM that has applied abandoned entries (rule 8)
 
 var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
-	"if no leader sends one, " + emptyTheFSM)
-
-// emptyTheFSM tells the operator how to get rid of a state that does not belong to the log.
-const emptyTheFSM = "keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart"
+	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
 
 // noteTruncation must be called before the given entry replaces the end of the log (rule 8).
 func (g *historyGuard) noteTruncation(by entryID) {

@@ -315,8 +315,9 @@ func (u *snapshotRecord) refusalsOfDamaged(damaged, usable []*SnapshotMeta, logs
 	return u.refusalsOfUnrestored(damaged), nil
 }
 
-var errMayBeRestored = errors.New("can't be used, but the FSM may have restored it before the server stopped: " +
-	"try again if the cause has passed; otherwise " + emptyTheFSM)
+var errMayBeRestored = errors.New("can't be used, but the FSM may have restored all or part of it, so don't delete it: " +
+	"correct the logged cause and try again, or keep a copy of this server's files, and then start the server " +
+	"with an empty FSM and without NoSnapshotRestoreOnStart, each time, until it applies entries again")
 
 // checkOwnState is for an FSM with NoSnapshotRestoreOnStart on a server without a usable snapshot.
 // The log would be replayed onto that FSM's state, which is wrong if it has restored one of the

@@ -204,7 +204,9 @@ func testStartWithKeptState(t *testing.T) {
 				s.expect("applied=[stray]", "start n1", "status n1")
 			} else { // the operator follows the advice
 				s.conf(n.id).NoSnapshotRestoreOnStart = false
-				s.expect("last=4@2", "start n1", "status n1")
+				s.perform("start n1", "run", "crash n1")
+				s.newFSM = nil
+				s.expect("applied=[a b]", "start n1", "heal", "lead n2", "wait 1s n2", "status n1")
 			}
 		}
 	}
@@ -219,6 +221,34 @@ func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
 			t.Errorf("FSM %v: the recovery returns %v", fsm != nil, err)
 		}
 		s.expect("applied=[stray]", "start n1", "status n1")
+	}
+}
+
+// A store may name a snapshot after its last entry. A start must not pass over the second copy, which
+// the FSM may have restored.
+func TestRefusalEndsWhenItsSnapshotIsStoredAgain(t *testing.T) {
+	base := &newStage(t).perform("cluster 3").node("n1").raft.base
+	closed := snapshotClosedEvent{snapshot: "2-5", id: entryID{5, 2}}
+	base.recordClosed(closed, 0)
+	base.recordRefused(closed.snapshot)
+	base.recordClosed(closed, 0)
+	if want := (recordItems{unrestoredItem(closed.snapshot)}); !slices.Equal(base.unrestored, want) {
+		t.Errorf("the record has %v, want %v", base.unrestored, want)
+	}
+}
+
+// Without a snapshot to go back to, a restart resets only an FSM that does not keep its state.
+func TestFailedRollbackSaysWhenToEmptyTheFSM(t *testing.T) {
+	for _, keepsState := range []bool{true, false} {
+		s := newStage(t)
+		conf := s.conf
+		s.conf = func(id ServerID) *Config { c := conf(id); c.NoSnapshotRestoreOnStart = keepsState; return c }
+		s.newFSM = func(*simNode) FSM { return &durableFSM{refuses: 1} }
+		r := s.perform("cluster 1", "lead n1", "apply n1 a").node("n1").raft
+		s.perform("restore n1 x")
+		if r.failure == nil || strings.Contains(r.failure.Error(), "empty its state") != keepsState {
+			t.Errorf("with NoSnapshotRestoreOnStart=%v the node stops with %v", keepsState, r.failure)
+		}
 	}
 }
 
