@@ -208,7 +208,7 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.snapshotSchedule.retry.gainComplete()
 	n.writer.whenStableStoreSynced(func(err error) {
 		if err != nil && e.isUnlisted {
-			n.base.recordRefused(e.snapshot) // the node goes on without it, even if the store lists it later
+			n.base.recordRefused(e.id, e.snapshot) // the node goes on without it, even if the store lists it later
 			e.done(e.snapshot, err)
 			return
 		}
@@ -316,7 +316,7 @@ func (u *snapshotRecord) refusalsOfDamaged(damaged, usable []*SnapshotMeta, logs
 }
 
 var errMayBeRestored = errors.New("can't be used, but the FSM may have restored all or part of it, so don't delete it: " +
-	"correct the logged cause and try again, or keep a copy of this server's files, and then start the server " +
+	"correct the logged cause and try again, or keep a copy of this server's files, and then start or recover the server " +
 	"with an empty FSM and without NoSnapshotRestoreOnStart, each time, until it applies entries again")
 
 // checkOwnState is for an FSM with NoSnapshotRestoreOnStart on a server without a usable snapshot.

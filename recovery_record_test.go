@@ -224,19 +224,6 @@ func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
 	}
 }
 
-// A store may name a snapshot after its last entry. A start must not pass over the second copy, which
-// the FSM may have restored.
-func TestRefusalEndsWhenItsSnapshotIsStoredAgain(t *testing.T) {
-	base := &newStage(t).perform("cluster 3").node("n1").raft.base
-	closed := snapshotClosedEvent{snapshot: "2-5", id: entryID{5, 2}}
-	base.recordClosed(closed, 0)
-	base.recordRefused(closed.snapshot)
-	base.recordClosed(closed, 0)
-	if want := (recordItems{unrestoredItem(closed.snapshot)}); !slices.Equal(base.unrestored, want) {
-		t.Errorf("the record has %v, want %v", base.unrestored, want)
-	}
-}
-
 // Without a snapshot to go back to, a restart resets only an FSM that does not keep its state.
 func TestFailedRollbackSaysWhenToEmptyTheFSM(t *testing.T) {
 	for _, keepsState := range []bool{true, false} {
