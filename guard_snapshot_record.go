@@ -26,7 +26,8 @@ import (
 //
 // The guard can't keep a custom SnapshotStore from deleting the older snapshot in favor of the
 // refused one. The start then has only the refused one, and fails if the log contradicts it
-// (checkRefused). A StableStore that does not keep the record leaves the server without this guard.
+// (checkRefused). Nor can it tell a refused snapshot from another one with the same ID. A
+// StableStore that does not keep the record leaves the server without this guard.
 //
 // The record is the text of the key UnrestoredSnapshot, in which other guards keep their facts too.
 // Its first line is the ID of the current snapshot, the one that the log continues. Each further
@@ -208,7 +209,7 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.snapshotSchedule.retry.gainComplete()
 	n.writer.whenStableStoreSynced(func(err error) {
 		if err != nil && e.isUnlisted {
-			n.base.recordRefused(e.id, e.snapshot) // the node goes on without it, even if the store lists it later
+			n.base.recordRefused(e.snapshot) // the node goes on without it, even if the store lists it later
 			e.done(e.snapshot, err)
 			return
 		}
