@@ -107,7 +107,8 @@ func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
 	return m
 }
 
-// kill ends a host without a transfer of leadership.
+// kill ends a host without a transfer of leadership. If it led, a write at that moment may end with
+// an unknown outcome, so call awaitSuccessors first.
 func (c *cluster) kill(id string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -237,6 +237,7 @@ func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs, conf.SnapshotSendRate = 0, 64<<10 }
 		groups := c.found(60, abc...)
 		c.kill("c")
+		c.awaitSuccessors("a", "c", time.Second, groups...)
 		c.write("a", time.Second, groups...)
 		c.write("b", time.Second, groups...)
 		for _, group := range groups {

@@ -31,6 +31,7 @@ func TestMemberships(t *testing.T) {
 			must(c, fresh.WaitJoined(c.Context(), group))
 		}
 		c.kill("b")
+		c.awaitSuccessors("c", "b", time.Minute, own...)
 		c.write("c", time.Minute, own...)
 
 		found, err = fresh.Memberships(c.Context(), "a")

@@ -80,6 +80,7 @@ func TestOnlyMovedHostIsFollowed(t *testing.T) {
 			c.config.BalanceDisabled, c.config.Tune = true, func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
 			group := c.found(1, abc...)[0]
 			c.kill("c")
+			c.awaitSuccessors("a", "c", time.Minute, group)
 			c.write("a", time.Minute, group)
 			leader := c.hosts[c.leader("a", group)].Node(group)
 			if isReplaced {
@@ -143,6 +144,7 @@ func TestHostMovesWhileItJoins(t *testing.T) {
 			group := c.found(1, abc...)[0]
 			if !knowsOfRemoval {
 				c.kill("c")
+				c.awaitSuccessors("a", "c", time.Minute, group)
 			}
 			c.write("a", time.Minute, group)
 			must(c, c.hosts["a"].Node(group).HaveServerRemoved(c.Context(), "c"))
