@@ -2,6 +2,7 @@ package raftadmin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -32,6 +33,7 @@ type hostSite struct {
 	handlers  http.Handler
 	authority *certs.Authority
 	hasTLS    bool
+	silence   time.Duration // a second if zero
 	tune      func(group string, conf *raft.Config)
 
 	// wrap wraps the state machine of each replica; may be nil.
@@ -114,7 +116,8 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 // that replica. Otherwise, if the other hosts list it as a member, it joins the group. Otherwise,
 // if it is one of the group's initial members, it bootstraps the group.
 func (s *hostSite) start(id string) error {
-	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
+	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Logger: slog.New(slog.DiscardHandler)}
+	config.Silence = cmp.Or(s.silence, time.Second)
 	config.Tune, config.TLS = s.tune, s.tlsOf(id)
 	if s.hasTLS {
 		config.TLS = &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}

@@ -230,9 +230,13 @@ func TestManualForHosts(t *testing.T) {
 	if len(forHosts) < 5 {
 		t.Fatalf("found only %d blocks of commands", len(forHosts))
 	}
-	s := newHostSite(t, map[string][]string{"a": firstThree, "b/c": firstThree}, func(s *hostSite) { s.setUpTLS(s.handlers) })
+	s := newHostSite(t, map[string][]string{"a": firstThree, "b/c": firstThree}, func(s *hostSite) {
+		s.setUpTLS(s.handlers)
+		s.silence = 2 * time.Second // each command runs once, and a busy machine can pause a host for a second
+	})
 	s.run(t, "..", single[0]) // installs raftctl
 	s.propose("n1", "kept", "a", "b/c")
+	s.awaitWell()
 	for _, block := range forHosts {
 		switch {
 		case strings.Contains(block, "raftctl restore"):
