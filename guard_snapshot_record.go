@@ -81,7 +81,8 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
-// isPending reports whether the record has neither a restore nor a refusal of a stored snapshot.
+// isPending reports whether a snapshot is recorded as unrestored, and not as refused. After a crash
+// the FSM may have restored it all the same.
 func (u *snapshotRecord) isPending(listed *SnapshotMeta) bool {
 	return u.has(listed) && !u.items.isRefused(listed.ID)
 }
@@ -320,25 +321,25 @@ var errMayBeRestored = errors.New("can't be used, but the FSM may have restored 
 	"correct the logged cause and try again, or keep a copy of this server's files, and then start or recover the server " +
 	"with an empty FSM and without NoSnapshotRestoreOnStart, each time, until it applies entries again")
 
-// checkOwnState is for an FSM with NoSnapshotRestoreOnStart on a server without a usable snapshot.
-// The log would be replayed onto that FSM's state, which is wrong if it has restored one of the
-// unusable snapshots, or a part of one.
-func (u *snapshotRecord) checkOwnState(unusable []*SnapshotMeta) error {
+// checkKeptState returns an error if the FSM may have restored all or part of an unusable snapshot.
+// It is for an FSM with NoSnapshotRestoreOnStart on a server without a usable one, whose log would
+// be replayed onto that state.
+func (u *snapshotRecord) checkKeptState(unusable []*SnapshotMeta) error {
 	if i := slices.IndexFunc(unusable, u.isPending); i >= 0 {
 		return fmt.Errorf("snapshot %s %w", unusable[i].ID, errMayBeRestored)
 	}
 	return nil
 }
 
-// checkOwnStateForRecovery is checkOwnState for a stopped server. A recovery fails in any case if
+// checkKeptStateForRecovery is checkKeptState for a stopped server. A recovery fails in any case if
 // the store lists snapshots and none of them works, so only damaged metadata is left to check.
-func checkOwnStateForRecovery(stable StableStore, snaps SnapshotStore) error {
+func checkKeptStateForRecovery(stable StableStore, snaps SnapshotStore) error {
 	listed, err := usableSnapshotStore{watchedSnapshots: &watchedSnapshots{SnapshotStore: snaps}, stable: stable}.List()
 	if err != nil || len(listed) > 0 {
 		return err
 	}
 	record := optionalSnapshotRecord(stable)
-	return record.checkOwnState(withDamaged(nil, snaps))
+	return record.checkKeptState(withDamaged(nil, snaps))
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.

@@ -155,8 +155,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
-	if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
-		if err := checkOwnStateForRecovery(stable, snaps); err != nil {
+	if keepsUnknownState(conf, fsm) {
+		if err := checkKeptStateForRecovery(stable, snaps); err != nil {
 			return err
 		}
 	}
@@ -327,6 +327,13 @@ func logStoreEndsWith(logs LogStore, id entryID) (bool, error) {
 	return err == nil && e.Term == id.term, err
 }
 
+// keepsUnknownState reports whether fsm has a state of its own, and does not say which entries that
+// state has. A nil fsm is taken for such a one if the setting is on.
+func keepsUnknownState(conf *Config, fsm FSM) bool {
+	_, isDurable := fsm.(DurableFSM)
+	return conf.NoSnapshotRestoreOnStart && !isDurable
+}
+
 // A restoreFunc gives an FSM the state of a snapshot.
 type restoreFunc func(*SnapshotMeta, io.ReadCloser) error
 
@@ -337,7 +344,7 @@ type restoreFunc func(*SnapshotMeta, io.ReadCloser) error
 func recoveryRestorer(conf *Config, fsm FSM, members Configuration, unfinished *unfinishedSnapshots, logger hclog.Logger) restoreFunc {
 	return func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		if unfinished.hasFailed(meta) {
-			if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
+			if keepsUnknownState(conf, fsm) {
 				logger.Error("recovering from the FSM's own state, because the store has no whole snapshot", "id", meta.ID, "error", errFailedPersist,
 					"hint", "the result lacks data unless RecoverCluster was given this server's real FSM")
 				return nil

@@ -224,6 +224,14 @@ func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
 	}
 }
 
+// The refusal advises a recovery with an empty FSM and without the setting.
+func TestRecoveryWorksOnceTheKeptStateIsGivenUp(t *testing.T) {
+	s, d := stageWithKeptState(t)
+	d.isHidden, s.conf("n1").NoSnapshotRestoreOnStart = true, false
+	must(t, RecoverCluster(s.conf("n1"), new(journal), d, d, damagedJournal{leftoverDisk: d}, simTransport{s.node("n1")}, onlyN1))
+	s.expect("applied=[a b]", "start n1", "status n1")
+}
+
 // Without a snapshot to go back to, a restart resets only an FSM that does not keep its state.
 func TestFailedRollbackSaysWhenToEmptyTheFSM(t *testing.T) {
 	for _, keepsState := range []bool{true, false} {
