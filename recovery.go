@@ -543,7 +543,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err := persistTo(sink, state, assess); err != nil {
 		return "", err
 	}
-	if err := sink.Close(); err != nil {
+	if err := closeAfterPersist(sink); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
 	// Correct this at once, or a repetition of an interrupted recovery would distrust the snapshot.

@@ -184,7 +184,7 @@ func (s *FileSnapshotSink) ID() string { return s.files.ID() }
 // Write appends bytes to the snapshot's state file. After an error the snapshot can't be finished.
 func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	if s.end.done {
-		return 0, errSinkEnded
+		return 0, s.end.refuseWrite()
 	}
 	return s.files.Write(b)
 }
@@ -199,7 +199,7 @@ func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	case !ok:
 		return io.Copy(sink, r)
 	case s.end.done:
-		return 0, errSinkEnded
+		return 0, s.end.refuseWrite()
 	}
 	return s.files.ReadFrom(r)
 }
@@ -212,13 +212,11 @@ func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 // If a node has passed the sink to [FSMSnapshot].Persist, the older snapshots stay until Persist
 // has returned nil. If Persist fails or panics, the new snapshot is removed instead.
 func (s *FileSnapshotSink) Close() error {
-	if s.end.done {
-		return s.end.err
-	}
 	if s.inPersist {
 		return s.end.close(s.files.FinishFlagged)
 	}
-	if err := s.closeRevocably(); err != nil {
+	isRepeated := s.end.done
+	if err := s.closeRevocably(); err != nil || isRepeated {
 		return err
 	}
 	return s.keepOrRevoke(true)

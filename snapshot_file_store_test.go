@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -352,7 +353,7 @@ func TestFileSnapshotSink(t *testing.T) {
 				case cancel:
 					err = sink.Cancel()
 				}
-				got = append(got, map[error]string{nil: "ok", errSinkEnded: "ended", errSinkCancelled: "cancelled"}[err])
+				got = append(got, map[error]string{nil: "ok", errSinkEnded: "ended", errSinkCancelled: "cancelled"}[cmp.Or(errors.Unwrap(err), err)])
 			}
 			if got := strings.Join(got, " "); got != tt.want {
 				t.Errorf("%s store: the calls %s returned %s, want %s", kind, tt.calls, got, tt.want)
