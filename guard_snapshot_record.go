@@ -115,7 +115,9 @@ type snapshotClosedEvent struct {
 	done     func(snapshot string, err error)
 
 	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
-	isUnlisted  bool // a custom store opens the snapshot, but does not list it
+
+	// unlisted is not nil if a custom store opens the snapshot, but does not list it.
+	unlisted *firstReader
 }
 
 // recordAndCloseSink durably records that a snapshot is not restored yet, and then closes the sink.
@@ -169,8 +171,8 @@ func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClos
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
-		e.isUnlisted = s.fsm.unfinishedSnapshots.canOpen(sink.ID())
-		e.mayBeListed = !e.isUnlisted
+		e.unlisted = openFirstReader(s.snaps, sink.ID())
+		e.mayBeListed = e.unlisted == nil
 	}
 	if e.err == nil || !isListed {
 		return
@@ -209,7 +211,8 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	}
 	n.snapshotSchedule.retry.gainComplete()
 	n.writer.whenStableStoreSynced(func(err error) {
-		if err != nil && e.isUnlisted {
+		defer n.passToRestore(e.snapshot, e.unlisted)
+		if err != nil && e.unlisted != nil {
 			n.base.recordRefused(e.snapshot) // the node goes on without it, even if the store lists it later
 			e.done(e.snapshot, err)
 			return

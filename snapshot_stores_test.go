@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -182,6 +183,7 @@ type storeHabits struct {
 	reusesIDs    bool // a snapshot is named by its last entry
 	hasOneID     bool
 	complains    bool // Close keeps the snapshot and fails
+	readsOnce    bool // closing a snapshot's reader deletes the snapshot
 	retains      int  // 0: all
 }
 
@@ -206,6 +208,7 @@ type oddServer struct {
 	*InmemStore
 	t       *testing.T
 	conf    *Config
+	fsm     FSM // nil for the server itself
 	raft    *Raft
 	leader  *InmemTransport
 	onStep  func() // called with mu held, before and after each call that is part of an install
@@ -216,6 +219,7 @@ type oddServer struct {
 	restores, refusals int
 	isHeld             bool // an FSMSnapshot has not been released
 	heldLists          int  // the calls of List meanwhile
+	openReaders        int
 }
 
 var oddMembers = Configuration{Servers: []Server{{ID: "a", Address: "a"}, {ID: "f", Address: "f"}}}
@@ -236,7 +240,7 @@ func (s *oddServer) start() {
 	_, trans := NewInmemTransport("f")
 	_, s.leader = NewInmemTransportWithTimeout("a", time.Second)
 	s.leader.Connect("f", trans)
-	r, err := NewRaft(s.conf, s, s, s, s, trans)
+	r, err := NewRaft(s.conf, cmp.Or[FSM](s.fsm, s), s, s, s, trans)
 	must(s.t, err)
 	s.raft = r
 	s.t.Cleanup(func() { _ = r.Shutdown().Error() })
@@ -422,10 +426,28 @@ func (s *oddServer) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
 	defer s.step()()
 	for _, snapshot := range s.snapshots {
 		if snapshot.meta.ID == id && !time.Now().Before(s.busyUntil) {
-			return &snapshot.meta, io.NopCloser(strings.NewReader(snapshot.data)), nil
+			s.openReaders++
+			return &snapshot.meta, oddReader{strings.NewReader(snapshot.data), sync.OnceFunc(func() { s.closeReader(id) })}, nil
 		}
 	}
 	return nil, nil, errors.New("busy, or no such snapshot")
+}
+
+type oddReader struct {
+	io.Reader
+	close func()
+}
+
+func (r oddReader) Close() error {
+	r.close()
+	return nil
+}
+
+func (s *oddServer) closeReader(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.openReaders--
+	s.snapshots = slices.DeleteFunc(s.snapshots, func(old oddSnapshot) bool { return s.readsOnce && old.meta.ID == id })
 }
 
 func (s *oddServer) Create(v SnapshotVersion, index, term uint64, c Configuration, at uint64, _ Transport) (SnapshotSink, error) {
