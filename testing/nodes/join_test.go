@@ -135,6 +135,36 @@ func TestNodeAddServerWithoutWayBack(t *testing.T) {
 	})
 }
 
+// slowPipelines takes a minute to open a pipeline.
+type slowPipelines struct {
+	raft.Transport
+	raft.WithPreVote
+}
+
+func (s slowPipelines) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	time.Sleep(time.Minute)
+	return s.Transport.AppendEntriesPipeline(id, target)
+}
+
+// The new server catches up before a pipeline is open, and still gets no vote without a way back.
+func TestNodeAddServerWithoutWayBackOrPipeline(t *testing.T) {
+	wire := func(trans raft.Transport) raft.Transport { return slowPipelines{trans, trans.(raft.WithPreVote)} }
+	bubble(t, options{latency: time.Millisecond, prepare: func(n *node) { n.wire = wire }}, func(t *testing.T, c *cluster) {
+		lead, x := c.leader(), c.add()
+		x.start()
+		c.net.Intercept(func(m rafttest.Message) error {
+			if m.From == x.addr {
+				return errors.New("no route")
+			}
+			return nil
+		})
+		if err := lead.join(x, 10*time.Second); err == nil || !strings.Contains(err.Error(), "can't reach this leader") {
+			t.Errorf("AddServer: %v", err)
+		}
+		time.Sleep(time.Minute) // the pipelines open
+	})
+}
+
 // A voter that returns with an empty disk catches up, and the log gets no entry for that.
 func TestNodeVoterComesBackEmpty(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
