@@ -3,14 +3,18 @@ package raft
 import (
 	"bytes"
 	"io"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/hashicorp/raft/internal/storage/snapdir"
 )
 
 // This file has those of hashicorp/raft's test helpers that need no package testing. Programs use
-// them outside their tests too, mostly as the FSM of a tool that only reads a server's stores.
+// the mocks outside their tests too, mostly as the FSM of a tool that only reads a server's stores.
 
 // MockFSM is an [FSM] that keeps a list of the commands that it has applied. Its zero value is
 // ready to use, and the embedded mutex guards the list. Its snapshots have the format of
@@ -121,4 +125,47 @@ func (m *MockMonotonicLogStore) StoreLogs(logs []*Log) error { return m.entries.
 // DeleteRange is like [InmemStore.DeleteRange].
 func (m *MockMonotonicLogStore) DeleteRange(min, max uint64) error {
 	return m.entries.DeleteRange(min, max)
+}
+
+// FileSnapTest returns a new temporary directory, which the caller must remove, and a store that
+// keeps three snapshots there. The store logs to the test, and an error fails the test. Pass a
+// *testing.T: the parameter is an interface only so that programs do not link package testing.
+func FileSnapTest(t interface {
+	Cleanup(func())
+	Fatalf(format string, args ...any)
+	Logf(format string, args ...any)
+}) (string, *FileSnapshotStore) {
+	dir, err := os.MkdirTemp("", "raft")
+	if err != nil {
+		t.Fatalf("failed to create a directory: %v", err)
+	}
+	output := &testOutput{logf: t.Logf}
+	t.Cleanup(output.end)
+	// The store reserves no disk space, since many tests leave the directory behind.
+	store, err := openFileSnapshotStore(snapdir.Files(dir), dir, 3, hclog.New(&hclog.LoggerOptions{Output: output}))
+	if err != nil {
+		t.Fatalf("failed to open the snapshot store: %v", err)
+	}
+	return dir, store
+}
+
+// testOutput writes to a test's log, but not after the end of the test, which would panic.
+type testOutput struct {
+	mu   sync.Mutex
+	logf func(format string, args ...any) // nil once the test has ended
+}
+
+func (o *testOutput) Write(line []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.logf != nil {
+		o.logf("%s", strings.TrimSuffix(string(line), "\n"))
+	}
+	return len(line), nil
+}
+
+func (o *testOutput) end() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.logf = nil
 }

@@ -47,6 +47,7 @@ func TestImportOfTestHelpers(t *testing.T) {
 			`import ( "github.com/hashicorp/raft/testing/rafttest" ) var c = rafttest.MakeCluster(3, nil, nil)`,
 		},
 		{"a mock without a cluster", `import "github.com/hashicorp/raft"; var f raft.MockFSM`, ""},
+		{"a snapshot store", `import "github.com/hashicorp/raft"; var _, s = raft.FileSnapTest(t)`, ""},
 		{"no helper", `import "github.com/hashicorp/raft"; var l raft.Log`, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

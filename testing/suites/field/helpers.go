@@ -18,12 +18,9 @@ import (
 
 const raftPath = "github.com/hashicorp/raft"
 
-// These expressions match the test helpers that a file takes from package rafttest. The mocks stay
-// in package raft, unless the file gives them to a cluster of rafttest.
-var (
-	helpersWithoutCluster = regexp.MustCompile(`^FileSnapTest$`)
-	helpersWithCluster    = regexp.MustCompile(`^(FileSnapTest|MakeCluster\w*|Mock\w+)$`)
-)
+// clusterHelper matches the test helpers that a file takes from package rafttest if it makes a
+// cluster. Other files keep the mocks of package raft.
+var clusterHelper = regexp.MustCompile(`^(MakeCluster\w*|Mock\w+)$`)
 
 // importHelpers rewrites the Go files below dir so that they import the test helpers from the
 // import path in the parameter helpers. A project that moves to this library would make the same
@@ -56,13 +53,13 @@ func withHelpersFrom(helpers string, text []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	helper, found := helpersWithoutCluster, false
-	if bytes.Contains(text, []byte("raft.MakeCluster")) {
-		helper = helpersWithCluster
+	if !bytes.Contains(text, []byte("raft.MakeCluster")) {
+		return nil, nil
 	}
+	found := false
 	ast.Inspect(file, func(n ast.Node) bool {
 		selector, ok := n.(*ast.SelectorExpr)
-		if !ok || !helper.MatchString(selector.Sel.Name) {
+		if !ok || !clusterHelper.MatchString(selector.Sel.Name) {
 			return true
 		}
 		if pkg, ok := selector.X.(*ast.Ident); ok && pkg.Name == "raft" {
