@@ -336,7 +336,9 @@ func (n *node) loadComparisons() error {
 	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
 	var verdict *Comparison
 	if err == nil && len(value) > 0 {
-		err = json.Unmarshal(value, &verdict)
+		if err = json.Unmarshal(value, &verdict); err != nil {
+			err = stablekeys.Unreadable(stablekeys.Diverged, err)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)

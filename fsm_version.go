@@ -136,7 +136,7 @@ func readVersions(s StableStore, conf *Config) (minimum, required uint64, err er
 	case len(value) == 0:
 		return 0, 0, nil
 	case len(value) != 16:
-		return 0, 0, fmt.Errorf("the required version in the StableStore is damaged: %x", value)
+		return 0, 0, stablekeys.Unreadable(stablekeys.RequiredVersion, fmt.Errorf("the required version in the StableStore is damaged: %x", value))
 	}
 	minimum = binary.BigEndian.Uint64(value)
 	if conf.Version < minimum {

@@ -150,7 +150,7 @@ func loadAdmission(s StableStore) (*admission, error) {
 	}
 	a := new(admission)
 	if err := json.Unmarshal(rec, a); err != nil {
-		return nil, fmt.Errorf("%s: %w", stablekeys.Admission, err)
+		return nil, stablekeys.Unreadable(stablekeys.Admission, fmt.Errorf("%s: %w", stablekeys.Admission, err))
 	}
 	return a, nil
 }

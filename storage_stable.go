@@ -13,7 +13,8 @@ import (
 
 // StableStore keeps a few values that must survive a crash: the current term, the vote, and some
 // records that hashicorp/raft does not have. A store may refuse the keys of these extra records;
-// see docs/internals/formats.md.
+// see docs/internals/formats.md. If it accepts them, it must include them whenever it copies or
+// re-encrypts its values.
 type StableStore interface {
 	// Set stores a byte value under key. When it returns nil the value survives a crash.
 	Set(key []byte, val []byte) error
@@ -170,7 +171,8 @@ func loadPromise(s StableStore) (time.Duration, error) {
 		return 0, fmt.Errorf("failed to load lease promise: %w", err)
 	}
 	if d > uint64(maxPromise) {
-		return 0, fmt.Errorf("the stable store holds an invalid lease promise of %d ns: no promise is longer than %v", d, maxPromise)
+		return 0, stablekeys.Unreadable(stablekeys.LeasePromise,
+			fmt.Errorf("the stable store holds an invalid lease promise of %d ns: no promise is longer than %v", d, maxPromise))
 	}
 	return time.Duration(d), nil
 }

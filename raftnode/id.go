@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/settings"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file chooses a server's ID, and keeps it in the stable store.
@@ -17,7 +18,7 @@ var keyID = []byte("ServerID")
 func (c *Config) storedID() (raft.ServerID, error) {
 	kept, err := c.Store.Stable.Get(keyID)
 	if err != nil && err.Error() != "not found" {
-		return "", fmt.Errorf("reading the server's ID: %w", err)
+		return "", fmt.Errorf("reading the server's ID: %w", stablekeys.Unreadable(keyID, err))
 	}
 	if len(kept) > 0 && c.ID != "" && c.ID != string(kept) {
 		return "", fmt.Errorf("%s is the directory of the server %q, but Config.ID is %q: an ID never changes, so set Config.ID to the stored one; "+

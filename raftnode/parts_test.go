@@ -1,7 +1,9 @@
 package raftnode_test
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -60,6 +62,21 @@ func TestEachPartIsClosedOnce(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// unreadableValues is a StableStore whose Get always fails.
+type unreadableValues struct{ raft.StableStore }
+
+func (unreadableValues) Get([]byte) ([]byte, error) { return nil, io.ErrUnexpectedEOF }
+
+func TestOpenNamesTheKeyOfAnUnreadableID(t *testing.T) {
+	logs := raft.NewInmemStore()
+	store := raftnode.Store{Log: logs, Stable: unreadableValues{logs}, Snapshots: raft.NewInmemSnapshotStore()}
+	_, trans := raft.NewInmemTransport("a")
+	_, err := raftnode.Open(raftnode.Config{Store: store, Transport: trans, Logger: slog.New(slog.DiscardHandler)}, nil)
+	if !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), "the key ServerID") {
+		t.Errorf("Open returns %v", err)
 	}
 }
 

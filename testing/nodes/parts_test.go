@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -443,6 +445,85 @@ func TestStableStoresOfOthers(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// retiredKey is a StableStore that has not carried one value over to a new encryption key. It
+// returns err for that value, or garbage if err is nil.
+type retiredKey struct {
+	raft.StableStore
+	key string
+	err error
+}
+
+func (s retiredKey) Get(key []byte) ([]byte, error) {
+	if string(key) == s.key {
+		return []byte("garbage"), s.err
+	}
+	return s.StableStore.Get(key)
+}
+
+func (s retiredKey) GetUint64(key []byte) (uint64, error) {
+	if string(key) == s.key {
+		return 1 << 63, s.err
+	}
+	return s.StableStore.GetUint64(key)
+}
+
+// digested is a ComparableFSM whose digest is never asked for.
+type digested struct{ raft.FSM }
+
+func (digested) Digest() (string, func(context.Context) ([]byte, error)) { return "", nil }
+
+// A call that fails for an unreadable added key names the key, and what its store must do.
+func TestUnreadableAddedKeyIsExplained(t *testing.T) {
+	errRetired := errors.New("retired")
+	conf := raft.DefaultConfig()
+	conf.LocalID, conf.LogOutput = "a", io.Discard
+	alone := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
+	for _, tt := range []struct {
+		call, key string
+		err       error
+	}{
+		{"NewRaft", "LastVoteID", errRetired},
+		{"NewRaft", "LeasePromise", errRetired},
+		{"NewRaft", "LeasePromise", nil},
+		{"NewRaft", "UnrestoredSnapshot", errRetired},
+		{"NewRaft", "Admission", errRetired},
+		{"NewRaft", "Admission", nil},
+		{"NewRaft", "Cluster", syscall.EIO}, // any other error counts as a refusal of these keys
+		{"NewRaft", "RequiredVersion", syscall.EIO},
+		{"NewRaft", "RequiredVersion", nil},
+		{"NewRaft", "Diverged", syscall.EIO},
+		{"NewRaft", "Diverged", nil},
+		{"JoinCluster", "Admission", errRetired},
+		{"RecoverCluster", "Admission", errRetired},
+		{"RecoverCluster without an FSM", "UnrestoredSnapshot", errRetired},
+	} {
+		store, snaps := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		_, trans := raft.NewInmemTransport("a")
+		err := errors.Join(raft.BootstrapCluster(conf, store, store, snaps, trans, alone),
+			store.SetUint64([]byte("LastVoteTerm"), 1), store.Set([]byte("LastVoteCand"), []byte("a")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		switch stable := (retiredKey{store, tt.key, tt.err}); tt.call {
+		case "NewRaft":
+			var r *raft.Raft
+			if r, err = raft.NewRaft(conf, digested{new(raft.MockFSM)}, store, stable, snaps, trans); err == nil {
+				_ = r.Shutdown().Error()
+			}
+		case "JoinCluster":
+			err = raft.JoinCluster(conf, store, stable, snaps, trans, []raft.ServerAddress{"a"})
+		case "RecoverCluster":
+			err = raft.RecoverCluster(conf, new(raft.MockFSM), store, stable, snaps, trans, alone)
+		default:
+			err = raft.RecoverCluster(conf, nil, store, stable, snaps, trans, alone)
+		}
+		text := fmt.Sprint(err)
+		if !strings.Contains(text, "the key "+tt.key) || !strings.Contains(text, "copies or re-encrypts") || tt.err != nil && !errors.Is(err, tt.err) {
+			t.Errorf("%s, if %s gives the error %v: %v", tt.call, tt.key, tt.err, err)
+		}
 	}
 }
 

@@ -10,6 +10,8 @@
 //	LastVoteTerm   the term of the vote; only this last write makes the vote valid
 package stablekeys
 
+import "fmt"
+
 // hashicorp/raft uses these keys too, so every store accepts them.
 var (
 	CurrentTerm  = []byte("CurrentTerm")
@@ -53,7 +55,7 @@ func (k Keys) Uint64(key []byte) (uint64, error) {
 	if k.IsNotFound(err) {
 		return 0, nil
 	}
-	return v, err
+	return v, explainIfAdded(key, err)
 }
 
 // Bytes reads the bytes under a key, or nil if the key is missing.
@@ -62,7 +64,21 @@ func (k Keys) Bytes(key []byte) ([]byte, error) {
 	if k.IsNotFound(err) {
 		return nil, nil
 	}
-	return v, err
+	return v, explainIfAdded(key, err)
+}
+
+func explainIfAdded(key []byte, err error) error {
+	if err == nil || !isAdded(key) {
+		return err
+	}
+	return Unreadable(key, err)
+}
+
+// Unreadable explains an error of reading or decoding the value of a key that hashicorp/raft does
+// not have. A StableStore can't list its keys, so a wrapper may know only those of hashicorp/raft.
+func Unreadable(key []byte, err error) error {
+	return fmt.Errorf("%w; the key %s is one that this library adds, and a StableStore that copies or re-encrypts its values "+
+		"must include the added keys, which docs/internals/formats.md lists", err, key)
 }
 
 // Term reads the current term, or 0 if the store has none.
