@@ -20,7 +20,8 @@ import (
 
 // CheckSnapshotStore tests an implementation of [raft.SnapshotStore]. Each check is a subtest of t
 // with a fresh store. The store may retain any number of older snapshots. One check searches the
-// store's files for the bytes of a snapshot, and corrupts them.
+// store's files for the bytes of a snapshot, and corrupts them. The suite does not fit a store that
+// lists the FSM's live state instead of the snapshots that it was given.
 //
 // open opens the store in a directory, which is empty at first. To check persistence, the suite
 // closes the store, if it is an [io.Closer], and calls open again with the same directory; use
@@ -57,7 +58,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"ContentAndMeta",
-		"Open returns exactly the bytes written, and the ID, Index, Term, Configuration, ConfigurationIndex, Size and Version of the snapshot; List returns the same metadata",
+		"Open returns exactly the bytes written, and the ID, Index, Term, Configuration, ConfigurationIndex, Size and Version of the snapshot; List returns the same metadata; a reader may be closed unread, and the snapshot opened again",
 		"a server restores a state or a configuration that differs from the snapshot's",
 		func(s *snapshotProbe) {
 			for i, size := range []int{0, 1, 4095, 4096, 4097, 100_000, 1 << 20} {
@@ -66,6 +67,9 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 				s.verifyOpen(snap)
 				s.verifyNewest(snap)
 				s.reopen()
+				if _, r, err := s.store.Open(snap.id); err == nil {
+					_ = r.Close() // a server ignores this error too
+				}
 				s.verifyOpen(snap)
 				s.verifyNewest(snap)
 			}
@@ -90,7 +94,11 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		"List returns the newest snapshot first: by term, then by index",
 		"a server restores an older snapshot, which its compacted log no longer connects to",
 		func(s *snapshotProbe) {
-			for _, id := range [][2]uint64{{9, 2}, {10, 2}, {100, 2}, {50, 3}, {101, 3}, {102, 10}, {1000, 10}} {
+			// A restore raises the index to 16 digits, and a recovery raises the term by millions.
+			const restored, recovered = 1_800_000_000_000_001, 20_000_000
+			for _, id := range [][2]uint64{
+				{9, 2}, {10, 2}, {100, 2}, {50, 3}, {101, 3}, {102, 10}, {1000, 10}, {restored, 10}, {restored + 1, recovered},
+			} {
 				snap := newSnapshotOf(id[0], id[1], 100)
 				s.write(snap)
 				s.verifyNewest(snap)
@@ -107,13 +115,13 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		func(s *snapshotProbe) {
 			first, second := newSnapshotOf(5, 2, 100), newSnapshotOf(5, 2, 200)
 			a, b := s.create(first), s.create(second)
-			if a.ID() == b.ID() {
-				s.errorf("both snapshots have the ID %q", a.ID())
-			}
 			s.fill(a, first)
-			s.must(a.Close(), "Close")
+			s.finish(a, first)
 			s.fill(b, second)
-			s.must(b.Close(), "Close")
+			s.finish(b, second)
+			if first.id == second.id {
+				s.errorf("both snapshots have the ID %q", first.id)
+			}
 			s.verifyOpen(second)
 			s.verifyOrder()
 		},
@@ -141,7 +149,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"Cancel",
-		"Cancel discards the whole snapshot; a second Cancel is no error, and a Close after Cancel fails",
+		"Cancel discards the whole snapshot; a second Cancel and ID are harmless then, and a Close after Cancel fails",
 		"a failed snapshot is taken for a good one and the log is compacted: the entries are lost",
 		func(s *snapshotProbe) {
 			before, cancelled := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
@@ -149,7 +157,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			sink := s.create(cancelled)
 			s.fill(sink, cancelled)
 			s.must(sink.Cancel(), "Cancel")
-			s.must(sink.Cancel(), "a second Cancel")
+			s.cancelEnded(sink)
 			if err := sink.Close(); err == nil {
 				s.errorf("Close after Cancel returns nil, as if there were a snapshot")
 			}
@@ -165,22 +173,28 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"CloseTwice",
-		"a second Close returns nil like the first; Cancel and Write do nothing after Close",
+		"a second Close does not fail the snapshot; Cancel and Write do nothing after Close",
 		"raft closes the sink again after the FSM has, and would mistake a good snapshot for a failed one or discard it",
 		func(s *snapshotProbe) {
 			snap := newSnapshotOf(5, 2, 10_000)
 			sink := s.create(snap)
 			s.fill(sink, snap)
-			for _, end := range []string{"the first", "a second"} {
-				s.must(sink.Close(), "%s Close", end)
-			}
-			s.must(sink.Cancel(), "Cancel after Close")
+			s.finish(sink, snap)
+			second := sink.Close()
+			s.cancelEnded(sink)
 			// A Write after Close may fail, but must not change the snapshot.
 			_, _ = sink.Write([]byte("more"))
 			s.verifyOpen(snap)
 			s.reopen()
 			s.verifyOpen(snap)
 			s.verifyNewest(snap)
+			// A server ignores some errors, such as an included sink's refusal of a repeated block.
+			if second != nil {
+				if s.recoverFrom(snap) != nil {
+					s.fatalf("a second Close: %v", second)
+				}
+				s.tolerate()
+			}
 		},
 	},
 	{
@@ -206,7 +220,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"SeveralSinks",
-		"several snapshots may be written at once",
+		"several snapshots may be written at once, and another goroutine may close a sink",
 		"a snapshot that a leader sends is mixed with one that this server takes",
 		func(s *snapshotProbe) {
 			a, b := newSnapshotOf(5, 2, 70_000), newSnapshotOf(9, 2, 90_000)
@@ -216,9 +230,9 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 				s.writeTo(sinkB, b.data[i*9000:][:9000])
 			}
 			a.id, b.id = sinkA.ID(), sinkB.ID()
-			s.must(sinkA.Close(), "Close")
+			s.finish(sinkA, a)
 			s.verifyOpen(a)
-			s.must(sinkB.Close(), "Close")
+			<-s.spawn(func() { s.finish(sinkB, b) })
 			s.verifyOpen(b)
 			s.verifyNewest(b)
 		},
@@ -237,7 +251,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			s.writeTo(sink, buf)
 			clear(buf)
 			snap.id = sink.ID()
-			s.must(sink.Close(), "Close")
+			s.finish(sink, snap)
 			meta := s.list()[0]
 			meta.Index, meta.Configuration.Servers[0].ID = 99, "changed"
 			s.verifyOpen(snap)
@@ -417,6 +431,13 @@ func checkTransport() raft.Transport {
 	return trans
 }
 
+// checkConfig returns the settings of a silent server.
+func checkConfig(id raft.ServerID) *raft.Config {
+	conf := raft.DefaultConfig()
+	conf.LocalID, conf.LogOutput = id, io.Discard
+	return conf
+}
+
 func (s *snapshotProbe) create(snap *snapshotOf) raft.SnapshotSink {
 	sink, err := s.store.Create(1, snap.index, snap.term, snap.config.Clone(), snap.configIndex, checkTransport())
 	s.must(err, "Create")
@@ -442,8 +463,41 @@ func (s *snapshotProbe) writeTo(sink raft.SnapshotSink, b []byte) {
 func (s *snapshotProbe) write(snap *snapshotOf) {
 	sink := s.create(snap)
 	s.fill(sink, snap)
-	s.must(sink.Close(), "Close")
+	s.finish(sink, snap)
 }
+
+// finish closes a sink, and asks for its ID as a server does. A store may choose the ID only then.
+func (s *snapshotProbe) finish(sink raft.SnapshotSink, snap *snapshotOf) {
+	s.must(sink.Close(), "Close")
+	if id := sink.ID(); id != snap.id {
+		s.tolerate()
+		if !slices.ContainsFunc(s.list(), func(meta *raft.SnapshotMeta) bool { return meta.ID == snap.id }) {
+			snap.id = id
+		}
+	}
+}
+
+// cancelEnded cancels a sink that has ended. A server does so only if the snapshot has failed
+// anyway, so the result does not matter.
+func (s *snapshotProbe) cancelEnded(sink raft.SnapshotSink) {
+	if sink.Cancel() != nil {
+		s.tolerate()
+	}
+}
+
+// recoverFrom has the library itself take a snapshot, with a Persist that closes its sink. newest
+// is the store's newest snapshot.
+func (s *snapshotProbe) recoverFrom(newest *snapshotOf) error {
+	store := raft.NewInmemStore()
+	s.must(store.SetUint64([]byte("CurrentTerm"), newest.term), "store a term")
+	conf := checkConfig(newest.config.Servers[0].ID)
+	return raft.RecoverCluster(conf, new(restoresAnything), store, store, s.store, checkTransport(), newest.config)
+}
+
+// restoresAnything is an FSM that accepts every snapshot unread.
+type restoresAnything struct{ raft.MockFSM }
+
+func (*restoresAnything) Restore(io.ReadCloser) error { return nil }
 
 func (s *snapshotProbe) list() []*raft.SnapshotMeta {
 	metas, err := s.store.List()

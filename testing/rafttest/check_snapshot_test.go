@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"testing"
 
@@ -258,7 +259,95 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 		}, &checkOptions{}),
 		found: map[string]string{"ContentAndMeta": "failed to open"},
 	})
+	sinks("a closed sink has no ID", func() faultySink {
+		closed := false
+		return faultySink{close: func(s raft.SnapshotSink) error {
+			closed = true
+			return s.Close()
+		}, id: func(s raft.SnapshotSink) string {
+			if closed {
+				panic("no ID")
+			}
+			return s.ID()
+		}}
+	}, map[string]string{"ContentAndMeta": "panic: no ID"})
+	add("indexes have 32 bits", faultySnapshots{list: func(metas []*raft.SnapshotMeta) []*raft.SnapshotMeta {
+		for _, m := range metas {
+			m.Index = uint64(uint32(m.Index))
+		}
+		return metas
+	}}, map[string]string{"Order": "List returns the metadata"})
+	add("an unread reader can't be closed", faultySnapshots{read: func(r io.ReadCloser) io.ReadCloser { return &mustBeRead{ReadCloser: r} }},
+		map[string]string{"ContentAndMeta": "panic: unread"})
+	sinks("a sink belongs to its goroutine", func() faultySink {
+		creator := goroutineName()
+		return faultySink{close: func(s raft.SnapshotSink) error {
+			if goroutineName() != creator {
+				return errors.Join(errFault, s.Cancel())
+			}
+			return s.Close()
+		}}
+	}, map[string]string{"SeveralSinks": "Close: no, thanks"})
 	testFaults(t, faults)
+}
+
+// The suite passes sinks that a server can use, and a Deviation for one of them is not outdated.
+func TestCheckSnapshotStoreToleratesHarmlessSinks(t *testing.T) {
+	for _, tt := range []struct {
+		name, deviation string
+		sink            func() faultySink
+	}{
+		{"the ID is known only after Close", "TwoOfOneEntry", func() faultySink {
+			id := ""
+			return faultySink{id: func(raft.SnapshotSink) string { return id }, close: func(s raft.SnapshotSink) error {
+				id = s.ID()
+				return s.Close()
+			}}
+		}},
+		{"Cancel of an ended sink is an error", "Cancel", func() faultySink {
+			return faultySink{cancel: func(s raft.SnapshotSink) error {
+				_, err := s.Write(nil)
+				return errors.Join(err, s.Cancel())
+			}}
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			open := func(string) (raft.SnapshotStore, error) {
+				return &faultySnapshots{SnapshotStore: raft.NewInmemSnapshotStore(), create: func(s raft.SnapshotSink) raft.SnapshotSink {
+					f := tt.sink()
+					f.SnapshotSink = s
+					return &f
+				}}, nil
+			}
+			CheckSnapshotStore(t, open, Volatile())
+			CheckSnapshotStore(t, open, Volatile(), Deviation(tt.deviation, "harmless"))
+		})
+	}
+}
+
+// goroutineName returns the words "goroutine N" with which the caller's stack trace begins.
+func goroutineName() string {
+	name, _, _ := bytes.Cut(debug.Stack(), []byte(" ["))
+	return string(name)
+}
+
+// mustBeRead is a faulty reader whose Close panics unless Read has been called.
+type mustBeRead struct {
+	io.ReadCloser
+	isRead bool
+}
+
+func (m *mustBeRead) Read(b []byte) (int, error) {
+	m.isRead = true
+	return m.ReadCloser.Read(b)
+}
+
+func (m *mustBeRead) Close() error {
+	err := m.ReadCloser.Close()
+	if !m.isRead {
+		panic("unread")
+	}
+	return err
 }
 
 // anyID is a faulty store: for an unknown ID it opens the newest snapshot, or an empty one.

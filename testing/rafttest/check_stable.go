@@ -47,6 +47,10 @@ var stableStoreChecks = []check[*stableProbe]{
 				s.verifyMissing("CurrentTerm")
 				s.reopen()
 			}
+			// A start also reads the keys that hashicorp/raft does not have.
+			r, err := raft.NewRaft(checkConfig("a"), new(raft.MockFSM), raft.NewInmemStore(), s.store, raft.NewInmemSnapshotStore(), checkTransport())
+			s.must(err, "start a new server")
+			s.must(r.Shutdown().Error(), "shut the server down")
 		},
 	},
 	{

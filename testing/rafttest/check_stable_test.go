@@ -92,6 +92,13 @@ func TestCheckStableStoreFindsFaults(t *testing.T) {
 		}
 		return value, nil
 	}}, map[string]string{"MissingKeys": "no such key"})
+	add("only the numbers of hashicorp/raft may be missing", faultyStable{getNumber: func(s raft.StableStore, key []byte) (uint64, error) {
+		n, err := s.GetUint64(key)
+		if n == 0 && !bytes.HasSuffix(key, []byte("Term")) {
+			return 0, errFault
+		}
+		return n, err
+	}}, map[string]string{"MissingKeys": "the key LeasePromise"})
 	add("a missing number is not 0", faultyStable{getNumber: func(s raft.StableStore, key []byte) (uint64, error) {
 		n, err := s.GetUint64(key)
 		return max(n, 1), err

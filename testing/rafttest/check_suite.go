@@ -41,7 +41,7 @@ func Volatile() CheckOption {
 // Deviation declares that the implementation is known to fail a check, and gives the reason why the
 // failure is acceptable. The argument check is the name of the subtest. If the check fails, the
 // subtest logs the failures and is marked as skipped. If the check passes, the subtest fails, so
-// that the outdated option gets removed.
+// that the outdated option gets removed, unless it has only tolerated a harmless deviation.
 func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }
@@ -101,7 +101,7 @@ func (s suite) test(t *testing.T, o *checkOptions) {
 			switch {
 			case deviates && len(v.findings) > 0:
 				t.Skipf("known deviation: %s\n%s", d.reason, v.report(c))
-			case deviates && !d.rare:
+			case deviates && !d.rare && !v.hasTolerated:
 				t.Errorf("the implementation passes this check, or it is skipped, but it is listed as a deviation: %s", d.reason)
 			case len(v.findings) > 0:
 				t.Error(v.report(c))
@@ -125,12 +125,16 @@ type probe struct {
 	cleanups []func()
 	findings []string
 	skipped  string
+
+	hasTolerated bool
 }
 
 // verdict is the result of a conformance check: its failure messages, or why it was skipped.
 type verdict struct {
 	findings []string
 	skipped  string // the reason, if the check was skipped
+
+	hasTolerated bool // see tolerate
 }
 
 // report formats the failure messages of a check, together with the contract that the check tests.
@@ -157,7 +161,7 @@ func examine(c check[*probe], dir string, limit time.Duration) verdict {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return verdict{slices.Clone(p.findings), p.skipped}
+	return verdict{slices.Clone(p.findings), p.skipped, p.hasTolerated}
 }
 
 // spawn runs f on a goroutine and returns a channel that is closed when it is done.
@@ -188,6 +192,14 @@ func (p *probe) errorf(format string, args ...any) {
 	if len(p.findings) < enough {
 		p.findings = append(p.findings, fmt.Sprintf(format, args...))
 	}
+}
+
+// tolerate records that the implementation deviates in a way that does a server no harm. The check
+// passes, with or without a [Deviation].
+func (p *probe) tolerate() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hasTolerated = true
 }
 
 // fatalf records a failure of the running check and ends the calling goroutine.

@@ -2,7 +2,11 @@ package rafttest
 
 import (
 	"bytes"
+	"fmt"
 	"io"
+	"net"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // faultyTransport is a correct transport, unless a test sets one of its function fields to
@@ -462,4 +467,42 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 	add("open returns too few", nil, map[string]string{"EveryField": "open returned 1 transports"}).suite =
 		transportSuite(func(_ int, timeout time.Duration) ([]raft.Transport, error) { return openInmem(1, timeout) })
 	testFaults(t, faults)
+}
+
+// halfDuplex is a faulty StreamLayer whose accepted connections allow one Read or Write at a time.
+type halfDuplex struct{ raft.StreamLayer }
+
+type halfDuplexConn struct {
+	net.Conn
+	turn chan struct{}
+}
+
+func (h halfDuplex) Accept() (net.Conn, error) {
+	conn, err := h.StreamLayer.Accept()
+	return halfDuplexConn{conn, make(chan struct{}, 1)}, err
+}
+
+func (c halfDuplexConn) Read(b []byte) (int, error)  { return c.inTurn(c.Conn.Read, b) }
+func (c halfDuplexConn) Write(b []byte) (int, error) { return c.inTurn(c.Conn.Write, b) }
+
+func (c halfDuplexConn) inTurn(call func([]byte) (int, error), b []byte) (int, error) {
+	c.turn <- struct{}{}
+	defer func() { <-c.turn }()
+	return call(b)
+}
+
+func TestCheckTransportFindsAHalfDuplexStreamLayer(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		var network StreamNetwork
+		s := transportSuite(func(n int, timeout time.Duration) (all []raft.Transport, _ error) {
+			for i := range n {
+				all = append(all, raft.NewNetworkTransport(halfDuplex{network.Listen(fmt.Sprint(serverID(i), ":1"))}, 2, timeout, io.Discard))
+			}
+			return all, nil
+		})
+		i := slices.IndexFunc(s, func(c check[*probe]) bool { return c.name == "EveryField" })
+		if got := strings.Join(examine(s[i], t.TempDir(), time.Hour).findings, "\n"); !strings.Contains(got, "timeout") {
+			t.Errorf("the check says %q, want a timeout", got)
+		}
+	})
 }
