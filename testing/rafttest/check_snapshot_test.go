@@ -411,3 +411,20 @@ func (n *newestReader) Read(b []byte) (int, error) {
 	n.at += int64(read)
 	return read, err
 }
+
+// A sink may write its last block at each Close, though an included sink refuses the repetition.
+func TestCheckSnapshotStorePassesASinkWithALastBlock(t *testing.T) {
+	open := func(string) (raft.SnapshotStore, error) {
+		return &faultySnapshots{SnapshotStore: raft.NewInmemSnapshotStore(), create: func(s raft.SnapshotSink) raft.SnapshotSink {
+			var block bytes.Buffer
+			return &faultySink{SnapshotSink: s, write: func(_ raft.SnapshotSink, b []byte) (int, error) {
+				return block.Write(b)
+			}, close: func(s raft.SnapshotSink) error {
+				_, err := s.Write(block.Bytes())
+				return errors.Join(err, s.Close())
+			}}
+		}}, nil
+	}
+	CheckSnapshotStore(t, open, Volatile())
+	CheckSnapshotStore(t, open, Volatile(), Deviation("CloseTwice", "harmless"))
+}
