@@ -43,7 +43,8 @@ func TestRestoreGetsTheFirstReader(t *testing.T) {
 	})
 }
 
-// The node shuts down at each step of an install, so that some readers never reach the FSM.
+// The node shuts down at each step of an install, so that some readers never reach the FSM. Those
+// that do are left open by it.
 func TestFirstReaderIsAlwaysClosed(t *testing.T) {
 	for at, isLast := 1, false; !isLast; at++ {
 		isLast = true
