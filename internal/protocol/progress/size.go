@@ -9,6 +9,9 @@ import "cmp"
 // successes the full size is tried again. A single failure is most often a reset, and changes
 // nothing, unless it has cost a timeout and there are many entries to halve.
 //
+// Those successes need not come in a row, or a transport whose calls often fail would never get a
+// trial. Only a timeout or a failed trial starts the count again.
+//
 // If the entries have arrived, they probably wait for the follower's disk. The leader counts no such
 // failure while the follower says so. Otherwise the requests shrink, because the link may have
 // turned slow since, but only until the next success.
@@ -35,7 +38,7 @@ type Failure struct {
 // Size is the limit on the requests to a follower. The zero value allows the full size.
 type Size struct {
 	failed  Failure // the latest failure; zero once it is forgotten
-	passed  int     // how many requests have succeeded since
+	passed  int     // how many requests have succeeded since the count began
 	reduced Request // a field is 0 unless failures have lowered it
 }
 
@@ -59,7 +62,10 @@ func (s *Size) Failed(f Failure, leastEntries int) {
 	isRepeated, wasOnTrial := s.failed != Failure{}, s.isOnTrial()
 	// Entries that came only after an earlier failure were too slow on the link.
 	f.HasArrived = f.HasArrived && (!isRepeated || s.failed.HasArrived)
-	s.failed, s.passed = f, 0
+	s.failed = f
+	if f.IsLate || wasOnTrial || s.reduced == (Request{}) {
+		s.passed = 0
+	}
 	if wasOnTrial {
 		return // the reduced size has worked, and applies again
 	}

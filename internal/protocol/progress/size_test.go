@@ -19,6 +19,12 @@ func TestSize(t *testing.T) {
 		}
 	}
 	shrink := repeat(2, fail(16, mib))
+	flaky := func(bytes int) step { // every ninth request fails, until smallRequests have passed
+		return repeat(smallRequests/8, func(s *Size) {
+			fail(1, bytes)(s)
+			repeat(8, accept(1, bytes))(s)
+		})
+	}
 	full, half := Request{waiting, mib}, Request{waiting, mib / 2}
 	for _, tt := range []struct {
 		history string
@@ -44,6 +50,13 @@ func TestSize(t *testing.T) {
 		{"the full size is tried again", []step{shrink, repeat(smallRequests, small)}, full},
 		{"that trial fails", []step{shrink, fail(8, mib/2), repeat(smallRequests, small), fail(16, mib)}, Request{waiting, mib / 4}},
 		{"that trial succeeds, and a reset follows", []step{shrink, repeat(smallRequests, small), accept(16, mib), fail(16, mib)}, full},
+		{"resets don't put off that trial", []step{shrink, flaky(half.Bytes)}, full},
+		{"nor do they with requests above the least size", []step{shrink, flaky(20 * kib)}, full},
+		{"nor with requests below it", []step{shrink, flaky(12 * kib)}, full},
+		{"nor after timeouts", []step{repeat(2, timeOut(16, mib)), flaky(20 * kib)}, full},
+		{"a timeout puts it off", []step{shrink, repeat(smallRequests-1, small), timeOut(8, mib/2), small}, Request{waiting, mib / 4}},
+		{"successes before the reduction don't count", []step{fail(16, mib), repeat(smallRequests, small), fail(16, mib)}, half},
+		{"a request of the least size passes after a reset", []step{shrink, fail(1, 20*kib), accept(1, 20*kib)}, Request{waiting, leastBytes}},
 		{"an outage ends", []step{fail(1000, mib), repeat(9, fail(64, 64*kib)), (*Size).EndOutage}, full},
 		{"a large request has blocked the heartbeats", []step{timeOut(1000, mib), (*Size).EndOutage}, Request{500, mib}},
 	} {
