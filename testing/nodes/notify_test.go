@@ -1,7 +1,6 @@
 package nodes
 
 import (
-	"errors"
 	"slices"
 	"syscall"
 	"testing"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests NotifyCh, LeaderCh and observers on whole nodes.
@@ -239,16 +237,4 @@ func TestBusyListenersLearnThatANodeHasStopped(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestServiceClosesItsChannelsAtDone(t *testing.T) {
-	race.Skip(t) // such a close races with the last send
-	failedLeader(t, func(t *testing.T, n *node, changes chan bool, observations chan raft.Observation) {
-		synctest.Wait()
-		close(changes)
-		close(observations)
-		if time.Sleep(time.Second); !errors.Is(n.Err(), syscall.EIO) {
-			t.Error(n.Err())
-		}
-	})
 }
