@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// defaultMetricsInterval is the interval of RunMetrics if none is given.
+// defaultMetricsInterval is the interval of RunMetrics if no usable one is given.
 const defaultMetricsInterval = 5 * time.Second
 
 func name(parts ...string) []string { return append([]string{"raft", "boltdb"}, parts...) }
@@ -37,10 +37,10 @@ func measureBatch(n, size int, start time.Time) {
 	measure(metricStoreLogs, start)
 }
 
-// RunMetrics reports bbolt's statistics at once and then every interval (5 s if
-// that is not positive). It returns when ctx is done.
+// RunMetrics reports bbolt's statistics at once and then every interval (5 s if that is below a
+// millisecond). It returns when ctx is done.
 func (s *BoltStore) RunMetrics(ctx context.Context, interval time.Duration) {
-	if interval <= 0 {
+	if interval < time.Millisecond {
 		interval = defaultMetricsInterval
 	}
 	tick := time.NewTicker(interval)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/armon/go-metrics"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // record returns a sink that receives all metrics until the test ends.
@@ -68,6 +69,23 @@ func TestRunMetrics(t *testing.T) {
 		if !slices.Equal(tt.got, tt.want) {
 			t.Errorf("got %v, want %v", tt.got, tt.want)
 		}
+	}
+}
+
+func TestRunMetricsReplacesAnIntervalWithoutAUnit(t *testing.T) {
+	s := openNew(t)
+	for given, used := range map[time.Duration]time.Duration{
+		-1: defaultMetricsInterval, time.Millisecond - 1: defaultMetricsInterval, time.Millisecond: time.Millisecond,
+	} {
+		sink := record(t)
+		race.Synctest(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), used+used/2)
+			defer cancel()
+			s.RunMetrics(ctx, given)
+			if got := sink.Data()[0].Counters["raft.boltdb.totalReadTxn"].Count; got != 2 {
+				t.Errorf("with an interval of %v, %d reports within %v, want 2", given, got, used+used/2)
+			}
+		})
 	}
 }
 
