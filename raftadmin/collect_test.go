@@ -94,3 +94,19 @@ func TestStatusOfServerThatHangsUp(t *testing.T) {
 		t.Errorf("the advice is %q, want a mention of hashicorp/raft", r.Advice)
 	}
 }
+
+// A service can recover from a panic only in its own goroutine.
+func TestCollectWithANilContextPanicsInItsCaller(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		_, own := raft.NewInmemTransport("tool")
+		_, theirs := raft.NewInmemTransport("n1")
+		own.Connect("n1", theirs)
+		defer func() {
+			if recover() == nil {
+				t.Error("Collect has accepted a nil context")
+			}
+		}()
+		var none context.Context
+		Collect(none, own, "n1")
+	})
+}
