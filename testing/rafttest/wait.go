@@ -16,6 +16,7 @@ import (
 // filter, or when ctx ends. A nil filter matches every observation. Observations from before the
 // call are ignored.
 func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-chan struct{} {
+	done := ctx.Done() // a nil ctx must panic in the caller's goroutine
 	seen, stop := c.observe(filter)
 	out := make(chan struct{})
 	go func() {
@@ -23,7 +24,7 @@ func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-cha
 		defer stop()
 		select {
 		case <-seen:
-		case <-ctx.Done():
+		case <-done:
 		}
 	}()
 	return out
