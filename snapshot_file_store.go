@@ -184,7 +184,7 @@ func (s *FileSnapshotSink) ID() string { return s.files.ID() }
 // Write appends bytes to the snapshot's state file. After an error the snapshot can't be finished.
 func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	if s.end.done {
-		return 0, s.end.refuseWrite()
+		return 0, s.end.refuseWrite(len(b))
 	}
 	return s.files.Write(b)
 }
@@ -199,7 +199,7 @@ func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	case !ok:
 		return io.Copy(sink, r)
 	case s.end.done:
-		return 0, s.end.refuseWrite()
+		return 0, errSinkEnded
 	}
 	return s.files.ReadFrom(r)
 }

@@ -1,8 +1,8 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
-	"slices"
 	"sync/atomic"
 )
 
@@ -15,7 +15,11 @@ import (
 // its last block has stored only a part of the state, and that snapshot must fail.
 //
 // A wrapper may hide the sink, so only the refused write's error can tell the two apart. It carries
-// the order of the sink's calls.
+// the order of the sink's calls. The write is harmless if all of this holds:
+//
+//   - The sink's last call during Persist was a Close, so no block has come too late for that.
+//   - The wrapper's repeated Close writes before it closes the sink.
+//   - A further Close makes a write of the same size, so that is no data that Persist wrote too late.
 
 var (
 	errSinkEnded     = errors.New("snapshot sink is closed")
@@ -59,45 +63,68 @@ func (e *sinkEnd) cancel(discard func() error) error {
 	return discard()
 }
 
-// refuseWrite returns the error of a write to a sink that has ended.
-func (e *sinkEnd) refuseWrite() error {
+// refuseWrite returns the error for a write of size bytes to a sink that has ended.
+func (e *sinkEnd) refuseWrite(size int) error {
 	if !e.hasClosed() {
 		return errSinkEnded
 	}
-	if e.refusedAt == 0 {
-		e.refusedAt = sinkClock.Add(1)
-	}
-	return lateWriteError{e.closedAt, e.refusedAt}
+	now := sinkClock.Add(1)
+	e.refusedAt = cmp.Or(e.refusedAt, now)
+	return lateWriteError{size: size, at: now, closedAt: e.closedAt, firstAt: e.refusedAt}
 }
 
-// lateWriteError refuses a write to a sink whose snapshot is stored. Its fields are the sinkEnd's.
-type lateWriteError struct{ closedAt, refusedAt uint64 }
+// lateWriteError refuses a write to a sink whose snapshot is stored.
+type lateWriteError struct {
+	size int
 
-func (lateWriteError) Error() string { return errSinkEnded.Error() }
+	// These are readings of the sinkClock: for this write, for the latest Close before it, and for the
+	// first write after that Close.
+	at, closedAt, firstAt uint64
+}
+
 func (lateWriteError) Unwrap() error { return errSinkEnded }
+
+func (lateWriteError) Error() string {
+	return errSinkEnded.Error() + ", so the snapshot may lack this data: Persist and each wrapper of the sink " +
+		"must write all data before they close it, and should write nothing at a repeated Close"
+}
 
 // closeAfterPersist closes a sink that Persist may have closed already.
 func closeAfterPersist(sink SnapshotSink) error {
 	began := sinkClock.Add(1)
-	if err := sink.Close(); !isRepeatedBlock(err, began) {
-		return err
+	err := sink.Close()
+	if late, ok := onlyLateWrite(err); ok && late.closedAt < began && began < late.firstAt && repeatsWrite(sink, late) {
+		return nil
 	}
-	return nil
+	return err
 }
 
-// isRepeatedBlock reports whether the only fault of a wrapper's Close, which began at the given
-// reading of the sinkClock, is that it wrote to a sink that an earlier Close had finished. That
-// earlier Close must have been the sink's last call, or a block has come too late for it.
-func isRepeatedBlock(err error, began uint64) bool {
+// repeatsWrite closes a wrapper once more, and reports whether it again begins with the refused write.
+// A wrapper that has only flushed data from its buffer does not.
+func repeatsWrite(sink SnapshotSink, refused lateWriteError) bool {
+	began := sinkClock.Add(1)
+	again, ok := onlyLateWrite(sink.Close())
+	return ok && again.closedAt < began && began < again.at && again.size == refused.size
+}
+
+// onlyLateWrite returns the last refused write in an error. ok is false if the error has any other
+// cause, or is nil.
+func onlyLateWrite(err error) (last lateWriteError, ok bool) {
 	switch err := err.(type) {
 	case lateWriteError:
-		return err.closedAt < began && began < err.refusedAt
+		return err, true
 	case interface{ Unwrap() error }:
-		return isRepeatedBlock(err.Unwrap(), began)
+		return onlyLateWrite(err.Unwrap())
 	case interface{ Unwrap() []error }:
-		isOther := func(cause error) bool { return !isRepeatedBlock(cause, began) }
-		return len(err.Unwrap()) > 0 && !slices.ContainsFunc(err.Unwrap(), isOther)
-	default:
-		return false
+		for _, cause := range err.Unwrap() {
+			late, isLate := onlyLateWrite(cause)
+			if !isLate {
+				return late, false
+			}
+			if late.at > last.at {
+				last, ok = late, true
+			}
+		}
 	}
+	return last, ok
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -69,6 +70,28 @@ func TestWrapperWritesAtEachClose(t *testing.T) {
 				t.Errorf("a wrapper of a %T that %s: %s, want %s", snaps, name, got, tt.want)
 			}
 		}
+	}
+}
+
+// bufferedSink is a wrapper that flushes its buffer, and then closes its sink.
+type bufferedSink struct {
+	SnapshotSink
+	buffer *bufio.Writer
+}
+
+func (s bufferedSink) Write(b []byte) (int, error) { return s.buffer.Write(b) }
+func (s bufferedSink) Close() error                { return errors.Join(s.buffer.Flush(), s.SnapshotSink.Close()) }
+
+// Persist closes its sink before a deferred Close of its compressor writes the last block.
+func TestLateBlockInAWrappersBufferFailsTheSnapshot(t *testing.T) {
+	inner, err := createSnapshot(NewInmemSnapshotStore(), entryID{1, 1}, configEntry{}, addrTransport{})
+	must(t, err)
+	sink := bufferedSink{inner, bufio.NewWriter(inner)}
+	must(t, sink.Close())
+	_, err = io.WriteString(sink, "last block")
+	must(t, err)
+	if err := closeAfterPersist(sink); !errors.Is(err, errSinkEnded) {
+		t.Errorf("closing the sink returns %v", err)
 	}
 }
 
