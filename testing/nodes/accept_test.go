@@ -24,7 +24,8 @@ import (
 // readingPort reads the first byte of each connection in Accept.
 type readingPort struct {
 	*simnet.Port
-	isWaiting atomic.Bool
+	isWaiting   atomic.Bool
+	longestWait atomic.Int64
 }
 
 type replayingConn struct {
@@ -41,8 +42,10 @@ func (p *readingPort) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		first := make([]byte, 1)
+		began := time.Now()
 		p.isWaiting.Store(true)
 		_, err = conn.Read(first)
+		p.longestWait.Store(max(p.longestWait.Load(), int64(time.Since(began))))
 		p.isWaiting.Store(false)
 		if err == nil {
 			return replayingConn{conn, io.MultiReader(bytes.NewReader(first), conn)}, nil
@@ -118,12 +121,9 @@ func TestIdleLeaderLeavesNoConnectionSilent(t *testing.T) {
 		}
 		time.Sleep(200 * time.Millisecond)
 		mend()
-		for silent, end := 0, time.Now().Add(5*time.Second); time.Now().Before(end); time.Sleep(distant.Zones.RoundTrip) {
-			if silent++; !ports[1].isWaiting.Load() {
-				silent = 0
-			} else if silent > 2 {
-				t.Fatal("the follower's listener waits for a silent connection")
-			}
+		time.Sleep(5 * time.Second)
+		if wait := time.Duration(ports[1].longestWait.Load()); wait > distant.Zones.RoundTrip || ports[1].isWaiting.Load() {
+			t.Errorf("the follower's listener has waited %v for a silent connection", wait)
 		}
 	})
 }
@@ -146,6 +146,43 @@ func TestSlowDialHoldsUpNoListenerThatReads(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A new leader gets a command, and perhaps leaves office again, at each moment of its slow dials.
+func TestNewLeaderHoldsUpNoListenerThatReads(t *testing.T) {
+	place := distant.Place{RoundTrip: 120 * time.Millisecond, Flush: time.Millisecond}
+	for _, tt := range []struct {
+		maxPool int
+		leaves  bool
+	}{{0, false}, {3, false}, {3, true}} {
+		for delay := time.Duration(0); delay < 700*time.Millisecond; delay += 60 * time.Millisecond {
+			place.Run(t, func(t *testing.T, network *simnet.Network) {
+				var ports []*readingPort
+				connect := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport {
+					ports = append(ports, &readingPort{Port: port})
+					return ports[len(ports)-1].transport(tt.maxPool)
+				})
+				servers := connect.Cluster(t, network, place.Flush)
+				servers[0].LeadershipTransferToServer("b", "b")
+				select {
+				case <-servers[1].LeaderCh():
+				case <-time.After(time.Minute):
+					t.Fatalf("%+v: b does not take over", tt)
+				}
+				time.Sleep(delay)
+				servers[1].Apply(nil, 0)
+				if tt.leaves {
+					servers[1].LeadershipTransferToServer("a", "a")
+				}
+				time.Sleep(12 * time.Second)
+				for _, port := range ports {
+					if wait := time.Duration(port.longestWait.Load()); wait > time.Second {
+						t.Errorf("%+v after %v: %v has waited %v for a silent connection", tt, delay, port.Addr(), wait)
+					}
+				}
+			})
+		}
 	}
 }
 
