@@ -3,6 +3,7 @@ package vfs
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 )
 
@@ -37,10 +38,20 @@ func MkdirDurable(fsys FS, dir string) error {
 
 // SyncParent makes the name of a file or directory durable, by calling syncDir on its parent. A
 // parent that may not be listed can't be opened for a sync either. That is no error: the name
-// then becomes durable when the file system next commits its metadata.
+// then becomes durable when the file system next commits its metadata. Nor does a failure count if
+// path is a mount point, because the parent's file system then holds none of the data.
 func SyncParent(syncDir func(dir string) error, path string) error {
-	if err := syncDir(filepath.Join(path, "..")); IsBroken(err) || !errors.Is(err, fs.ErrPermission) {
-		return err
+	err := syncDir(filepath.Join(path, ".."))
+	isUnlistable := !IsBroken(err) && errors.Is(err, fs.ErrPermission)
+	if err == nil || isUnlistable || isMountPoint(path) {
+		return nil
 	}
-	return nil
+	return err
+}
+
+// isMountPoint reports whether path is a directory on another file system than its parent. Files
+// don't count, because those of an overlay may have another device than their directory.
+func isMountPoint(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir() && OnDifferentDevices(path, filepath.Join(path, ".."))
 }

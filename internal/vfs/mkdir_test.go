@@ -71,3 +71,15 @@ func TestMkdirDurableAfterAFailure(t *testing.T) {
 		t.Errorf("synced %q, but not the name of the directory that was left; error: %v", disk.synced, err)
 	}
 }
+
+func TestSyncOfAMountPointsParentMayFail(t *testing.T) {
+	if !OnDifferentDevices("/dev", "/") {
+		t.Skip("/dev is no mount point here")
+	}
+	fails := func(string) error { return Broken(errors.New("bad file descriptor")) }
+	for path, want := range map[string]bool{"/dev": false, "/dev/null": true, t.TempDir(): true} {
+		if err := SyncParent(fails, path); (err != nil) != want {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime"
 )
 
@@ -61,9 +62,30 @@ func (o OS) SyncDir(dir string) error {
 	return errors.Join(Broken(err), d.Close())
 }
 
-// IsSameFile reports whether two paths of the operating system lead to one file.
+// IsSameFile reports whether two paths of the operating system lead to one file. Some file systems
+// have no stable inode numbers, so it also compares the paths.
 func IsSameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+	return errA == nil && errB == nil && (os.SameFile(infoA, infoB) || isSamePath(a, b))
+}
+
+// isSamePath reports whether two existing paths are equal once their links are resolved.
+func isSamePath(a, b string) bool {
+	realA, errA := realPath(a)
+	realB, errB := realPath(b)
+	return errA == nil && errB == nil && realA == realB
+}
+
+// realPath resolves links before it makes the path absolute, which would drop the link before a "..".
+func realPath(path string) (string, error) {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil || filepath.IsAbs(path) {
+		return path, err
+	}
+	dir, err := os.Getwd()
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	return filepath.Join(dir, path), err
 }

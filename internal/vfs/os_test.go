@@ -3,6 +3,8 @@ package vfs
 import (
 	"errors"
 	"os"
+	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 )
@@ -28,5 +30,23 @@ func TestSyncDirUnsupported(t *testing.T) {
 func TestSyncDirThatIsNotOpened(t *testing.T) {
 	if err := (OS{}).SyncDir(t.TempDir() + "/missing"); IsBroken(err) {
 		t.Errorf("%v counts as a broken disk", err)
+	}
+}
+
+// Without stable inode numbers, only the paths tell that two names lead to one file.
+func TestSamePathHoweverItIsSpelled(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	if err := errors.Join(os.MkdirAll("a/inner", 0o700), os.Mkdir("b", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	spellings := map[string]bool{"a": true, "./a/": true, filepath.Join(dir, "a"): true, "b/../a": true, "b": false}
+	if runtime.GOOS != "windows" && os.Symlink("a/inner", "link") == nil {
+		spellings["link/.."] = true
+	}
+	for path, want := range spellings {
+		if isSamePath("a", path) != want {
+			t.Errorf("%s leads to a: got %v", path, !want)
+		}
 	}
 }

@@ -10,6 +10,7 @@ func SpaceOf(dir string) Space {
 	if unix.Statfs(dir, &s) != nil {
 		return Space{}
 	}
-	block := int64(s.Bsize)
-	return Space{Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block, OutOfInodes: s.Files > 0 && s.Ffree < neededInodes}
+	space := spaceIn(uint64(s.Blocks), uint64(s.Bavail), uint64(s.Bsize))
+	space.OutOfInodes = lacksInodes(dir, uint64(s.Files), uint64(max(s.Ffree, 0)))
+	return space
 }

@@ -16,10 +16,8 @@ func SpaceOf(dir string) Space {
 	if unix.Statfs(dir, &s) != nil {
 		return Space{}
 	}
-	block := int64(s.Frsize)
-	return Space{
-		Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block,
-		OutOfInodes:   s.Files > 0 && s.Ffree < neededInodes,
-		CopiesOnWrite: slices.Contains(copyingSystems, uint32(s.Type)),
-	}
+	space := spaceIn(s.Blocks, s.Bavail, uint64(s.Frsize))
+	space.OutOfInodes = lacksInodes(dir, s.Files, s.Ffree)
+	space.CopiesOnWrite = slices.Contains(copyingSystems, uint32(s.Type))
+	return space
 }

@@ -9,5 +9,5 @@ func SpaceOf(dir string) Space {
 	if err != nil || windows.GetDiskFreeSpaceEx(name, &free, &total, nil) != nil {
 		return Space{}
 	}
-	return Space{Total: int64(total), Free: int64(free)}
+	return spaceIn(total, free, 1)
 }

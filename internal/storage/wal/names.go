@@ -21,7 +21,7 @@ func CheckNames(segments []*Segment) (unread error) {
 		}
 		now, err := os.Stat(g.Name)
 		switch {
-		case err == nil && os.SameFile(now, g.identity):
+		case err == nil && (os.SameFile(now, g.identity) || segments[len(segments)-1].hasNewNumber()):
 		case err == nil && i+1 < len(segments) && uint64(now.Size()) == segments[i+1].PrevEnd:
 			// A full copy of a finished segment is as good as the original.
 		case g.isRetired():
@@ -43,7 +43,19 @@ func (g *Segment) hasName() bool {
 		return true
 	}
 	now, err := os.Stat(g.Name)
-	return err == nil && os.SameFile(now, g.identity)
+	return err == nil && (os.SameFile(now, g.identity) || g.hasNewNumber())
+}
+
+// hasNewNumber reports whether the inode number of an open segment has changed. The file system then
+// has no stable numbers, so a file that was replaced can't be told from the original.
+func (g *Segment) hasNewNumber() bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.f == nil {
+		return false
+	}
+	now, err := g.f.Stat()
+	return err == nil && !os.SameFile(now, g.identity)
 }
 
 // isRetired reports whether the log has given the segment up. The log does that before it removes
