@@ -14,10 +14,16 @@ import (
 
 // This file checks a server's own certificate in the same way as the other servers will check it.
 
-// notice returns how long before a certificate expires the server starts to warn about it. Issuers
-// of short-lived certificates renew them before the last fifth of their lifetime.
-func notice(cert *x509.Certificate) time.Duration {
-	return min(14*24*time.Hour, cert.NotAfter.Sub(cert.NotBefore)/5)
+// notice returns how long before a certificate of the chain expires the server starts to warn about
+// it. Issuers of short-lived certificates renew them before the last fifth of their lifetime. They
+// may change their CA only when a sixth is left, and the certificates follow at their next renewal.
+func (c *Certificate) notice(cert *x509.Certificate) time.Duration {
+	const longest = 14 * 24 * time.Hour
+	lifetime := cert.NotAfter.Sub(cert.NotBefore)
+	if cert.Equal(c.presented[0]) {
+		return min(longest, lifetime/5)
+	}
+	return min(longest, lifetime/10)
 }
 
 // Files holds the file names of a TLS configuration, for use in error and log messages. Either name
@@ -147,7 +153,7 @@ func inOrderOfExpiry(chain []*x509.Certificate) []*x509.Certificate {
 // expiryWarning names the first certificate of the chain that expires soon, or returns "".
 func (c *Certificate) expiryWarning() string {
 	for _, cert := range inOrderOfExpiry(c.chain) {
-		if cert.NotAfter.Sub(c.now()) < notice(cert) {
+		if cert.NotAfter.Sub(c.now()) < c.notice(cert) {
 			return c.name(cert) + " expires on " + Date(cert.NotAfter)
 		}
 	}

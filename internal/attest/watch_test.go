@@ -151,6 +151,24 @@ func TestShortLivedCertificate(t *testing.T) {
 	})
 }
 
+// An issuer may change a short-lived CA when a sixth of its life is left.
+func TestNoticeOfAnAuthority(t *testing.T) {
+	lasting := func(lifetime time.Duration) *x509.Certificate {
+		return &x509.Certificate{Raw: []byte(lifetime.String()), NotAfter: time.Time{}.Add(lifetime)}
+	}
+	c := &Certificate{presented: []*x509.Certificate{lasting(time.Hour)}}
+	for lifetime, want := range map[time.Duration]time.Duration{
+		time.Hour: 12 * time.Minute, // the server's own
+		day:       144 * time.Minute,
+		140 * day: 14 * day,
+		365 * day: 14 * day,
+	} {
+		if got := c.notice(lasting(lifetime)); got != want {
+			t.Errorf("a certificate that lasts %v warns for %v, want %v", lifetime, got, want)
+		}
+	}
+}
+
 func TestBadRenewals(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
