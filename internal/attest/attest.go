@@ -40,10 +40,15 @@ func (p *Peer[ID]) Includes(id []byte) bool {
 // servers before v1.3.7 send no ID, and most error responses carry none.
 func (p *Peer[ID]) Check(sender []byte) error {
 	if len(sender) > 0 && !p.Includes(sender) {
-		return fmt.Errorf("a message in the name of %q came with a certificate for %q", sender, p.Servers)
+		return &SenderError{fmt.Sprintf("a message in the name of %q came with a certificate for %q", sender, p.Servers)}
 	}
 	return nil
 }
+
+// SenderError reports a message whose sender ID is not in the sender's certificate.
+type SenderError struct{ text string }
+
+func (e *SenderError) Error() string { return e.text }
 
 // ErrUnnamedSender is returned for a request without a sender ID if the certificate does not name
 // exactly one server.

@@ -22,10 +22,10 @@ func (n *Transport) SetGroupDialTimeout(timeout time.Duration) { n.groupDial.Sto
 // dialPatiently dials a connection for groups, and returns the result of the first attempt that
 // ends. Each time the transport's timeout passes without a result, it starts another attempt, or
 // gives up if isWanted returns false. Closing stop ends the wait for a turn (see dialInTurn).
-func (n *Transport) dialPatiently(id, addr string, stop <-chan struct{}, isWanted func() bool) (*peerConn, error) {
+func (n *Transport) dialPatiently(id, addr string, firstCall uint64, stop <-chan struct{}, isWanted func() bool) (*peerConn, error) {
 	timeout := time.Duration(n.groupDial.Load())
 	if n.timeout <= 0 || timeout <= n.timeout {
-		return n.dialInTurn(id, addr, n.timeout, stop)
+		return n.dialInTurn(id, addr, firstCall, n.timeout, stop)
 	}
 	type result struct {
 		conn *peerConn
@@ -34,7 +34,7 @@ func (n *Transport) dialPatiently(id, addr string, stop <-chan struct{}, isWante
 	results, over := make(chan result), make(chan struct{})
 	defer close(over)
 	attempt := func() {
-		conn, err := n.dialInTurn(id, addr, timeout, stop)
+		conn, err := n.dialInTurn(id, addr, firstCall, timeout, stop)
 		select {
 		case results <- result{conn, err}:
 		case <-over:

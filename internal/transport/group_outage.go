@@ -75,14 +75,14 @@ func (all *outages) end(to destination) {
 
 // dialInTurn is like dialGroups, but shares the dials to a server that stays unreachable. It stops
 // waiting for its turn when stop is closed.
-func (n *Transport) dialInTurn(id, addr string, timeout time.Duration, stop <-chan struct{}) (*peerConn, error) {
+func (n *Transport) dialInTurn(id, addr string, firstCall uint64, timeout time.Duration, stop <-chan struct{}) (*peerConn, error) {
 	var earlier, shared *sharedDial // the latest dial before this call, and the first one after it
 	var sharedDone <-chan struct{}
 	for {
 		d, isOwn := n.groups.outages.begin(destination{id, addr}, max(n.timeout, time.Second))
 		switch {
 		case isOwn:
-			c, err := n.dialGroups(id, addr, timeout)
+			c, err := n.dialGroups(id, addr, firstCall, timeout)
 			d.err = err
 			close(d.done)
 			return c, err
@@ -97,7 +97,7 @@ func (n *Transport) dialInTurn(id, addr string, timeout time.Duration, stop <-ch
 			if shared.err != nil {
 				return nil, shared.err
 			}
-			return n.dialGroups(id, addr, timeout)
+			return n.dialGroups(id, addr, firstCall, timeout)
 		case <-stop:
 			return nil, n.errors.Shutdown
 		case <-n.stopping:

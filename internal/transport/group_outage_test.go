@@ -32,18 +32,23 @@ func (rollCall) ReadResponse(d *msgpack.Stream, resp any) (string, error) {
 	return "", d.Err()
 }
 
-// answerAs returns a connection to a server with this ID, which answers the calls of groups.
+// answerAs returns a connection to a server with this ID, which answers the calls of groups. It is
+// behind a multiplexer that waits for eight bytes.
 func answerAs(id string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
 		defer theirs.Close()
-		d := msgpack.NewStream(bufio.NewReader(theirs))
-		if d.Uint8() != GroupsKind {
+		in := bufio.NewReader(theirs)
+		d := msgpack.NewStream(in)
+		if _, err := in.Peek(8); err != nil || d.Uint8() != GroupsKind {
 			return
 		}
 		_, _ = theirs.Write(msgpack.AppendNil(msgpack.AppendString(nil, "")))
 		for {
 			number := d.Uint()
+			if number == pingNumber && d.Err() == nil {
+				continue
+			}
 			if d.Skip(); d.Err() != nil { // the group's name
 				return
 			}

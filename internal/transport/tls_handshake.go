@@ -38,26 +38,31 @@ var (
 
 // clientHandshake performs the client handshake and checks that the certificate names the server
 // id. An empty id accepts any server of the cluster; the IDs in its responses are still checked
-// against its certificate.
-func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string) (net.Conn, *identity, error) {
-	users, err := l.currentConfig()
-	if err != nil {
-		return nil, nil, err
-	}
+// against its certificate. name is the server name for the hello, if not that of the configuration.
+// After a failure, raw is closed.
+func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, users *tls.Config, id, name string) (net.Conn, *identity, *handshakeError) {
 	var peer *identity
+	stage := noCertificate
 	c := users.Clone()
+	c.ServerName = cmp.Or(name, c.ServerName)
 	// The VerifyConnection callback below verifies the certificate, and checks the server ID
 	// instead of the host name.
 	c.InsecureSkipVerify = true
 	c.VerifyPeerCertificate = nil
 	c.VerifyConnection = func(state tls.ConnectionState) error {
-		if err := verifyServer(users, state); err != nil {
+		if err := verifyServer(users, state); errors.As(err, new(x509.UnknownAuthorityError)) {
+			stage = foreignCertificate
+			return err
+		} else if err != nil {
+			stage = refusedCertificate
 			return err
 		}
 		peer = &identity{Servers: l.serverIDs(state.PeerCertificates[0])}
 		if id != "" && !peer.Includes([]byte(id)) {
+			stage = otherServer
 			return fmt.Errorf("the remote server's certificate is for %q, not for %q", peer.Servers, id)
 		}
+		stage = acceptedCertificate
 		return nil
 	}
 	// A resumed session would skip verification against the current configuration.
@@ -65,11 +70,16 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	c.Renegotiation = tls.RenegotiateNever
 	c.DynamicRecordSizingDisabled = true // small records don't help: only whole messages are useful
 	conn := tls.Client(raw, c)
-	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
+	err := conn.HandshakeContext(ctx)
+	if err == nil {
+		return conn, peer, nil
+	}
+	raw.Close()
+	if errors.Is(err, io.EOF) {
 		// Don't return io.EOF: callers take it to mean that the peer may not support pre-vote.
 		err = ErrHungUp
 	}
-	return conn, peer, err
+	return nil, nil, &handshakeError{err, stage}
 }
 
 // verifyServer verifies a server's certificate as crypto/tls does, except for the host name.
@@ -196,7 +206,7 @@ func (l *tlsLayer) dismiss(conn net.Conn) {
 func isSilent(err error) bool {
 	var op *net.OpError
 	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || errors.Is(err, errNoPeer) || dial.IsTimeout(err) ||
-		errors.As(err, &op) && op.Op != "remote error"
+		errors.As(err, &op) && !isAlert(err)
 }
 
 // begin registers a handshake in progress. If there are too many, it closes the connection of the

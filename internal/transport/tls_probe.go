@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"net"
 	"time"
 
 	"github.com/hashicorp/raft/internal/attest"
@@ -33,14 +32,13 @@ func (n *Transport) shakeHands(id, addr string) error {
 		defer context.AfterFunc(n.tls.open, func() { secured.NetConn().Close() })()
 		_ = secured.SetReadDeadline(time.Now().Add(attest.ProbeTimeout))
 		_ = secured.CloseWrite() // the read below reports a broken connection
-		_, err = io.Copy(io.Discard, secured)
+		_, err = io.Copy(io.Discard, alertWatcher{secured, &n.tls.names, addr})
 	}
 	if conn != nil {
 		conn.Close()
 	}
 	var unverified *tls.CertificateVerificationError
-	var op *net.OpError
-	if errors.As(err, &unverified) || errors.As(err, &op) && op.Op == "remote error" {
+	if errors.As(err, &unverified) || isAlert(err) {
 		return err
 	}
 	return nil

@@ -1,0 +1,125 @@
+package transport
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+// A route is what a gateway, or a server, does with a hello. It returns nil to hang up.
+type route func() *tls.Config
+
+// gateway answers hellos without a name in one way, and all others in another.
+type gateway struct {
+	mu             sync.Mutex
+	unnamed, named route
+	hellos         []string // the names, or "-" for none
+}
+
+func (g *gateway) dial() (net.Conn, error) {
+	network := &pipenet.Network[string]{Buffered: true}
+	port := network.Listen("gateway")
+	go func() {
+		conn, _ := port.Accept()
+		defer conn.Close()
+		_, _ = io.Copy(io.Discard, tls.Server(conn, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			if config := g.routeOf(hello.ServerName)(); config != nil {
+				return config, nil
+			}
+			return nil, errors.Join(io.EOF, conn.Close())
+		}}))
+	}()
+	return network.Listen("client").Dial("gateway", 0)
+}
+
+func (g *gateway) routeOf(name string) route {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if name == "" {
+		g.hellos = append(g.hellos, "-")
+		return g.unnamed
+	}
+	g.hellos = append(g.hellos, name)
+	return g.named
+}
+
+func (g *gateway) seen() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return strings.Join(g.hellos, " ")
+}
+
+func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		own, _ := certs.NewAuthority("cluster")
+		public, _ := certs.NewAuthority("public")
+		serving := func(by *certs.Authority, name string, lasts time.Duration, edit func(*tls.Config)) route {
+			cert, err := by.IssueUntil(time.Now().Add(lasts), name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			config := &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true}
+			edit(config)
+			return func() *tls.Config { return config }
+		}
+		same := func(*tls.Config) {}
+		var (
+			server      = serving(own, "b", time.Hour, same)
+			otherServer = serving(own, "c", time.Hour, same)
+			expired     = serving(own, "b", -time.Minute, same)
+			site        = serving(public, "b.example", time.Hour, same)
+			hangsUp     = func() *tls.Config { return nil }
+			isSilent    = func() *tls.Config { time.Sleep(2 * callerTimeout); return nil }
+			refusesUs   = serving(own, "b", time.Hour, func(c *tls.Config) {
+				c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, certs.Pool(public)
+			})
+		)
+		for _, tt := range []struct {
+			name, addr, serverName string
+			unnamed, named         route
+			hellos, failure        string // of two dials, and of the second
+		}{
+			{"a server with a public site", "b.example:1", "", server, site, "- -", ""},
+			{"a gateway", "b.example:1", "", hangsUp, server, "- b.example b.example", ""},
+			{"a gateway with a default site", "b.example:1", "", site, server, "- b.example b.example", ""},
+			{"a gateway with a default server", "b.example:1", "", otherServer, server, "- b.example b.example", ""},
+			{"a silent gateway", "b.example:1", "", isSilent, server, "- b.example", ""},
+			{"the service's name", "b.example:1", "kv", hangsUp, hangsUp, "kv kv", "hung up"},
+			{"an IP address", "10.0.0.1:1", "", hangsUp, server, "- -", "hung up"},
+			{"an expired server with a public site", "b.example:1", "", expired, site, "- b.example - b.example", "expired"},
+			{"an expired server behind a gateway", "b.example:1", "", hangsUp, expired, "- b.example - b.example", "expired"},
+			{"an expired server behind a default site", "b.example:1", "", site, expired, "- b.example - b.example", "expired"},
+			{"another server with a public site", "b.example:1", "", otherServer, site, "- b.example - b.example", `not for "b"`},
+			{"a server that refuses a name after the handshake", "b.example:1", "", hangsUp, refusesUs, "- b.example - b.example", "remote error"},
+		} {
+			config, _ := own.Config("a")
+			config.ServerName = tt.serverName
+			g := &gateway{unnamed: tt.unnamed, named: tt.named}
+			c := newCaller(t, g.dial, &TLS{Config: func() (*tls.Config, error) { return config, nil }})
+			var failure error
+			for range 2 {
+				var conn *peerConn
+				if conn, failure = c.net.dial("b", tt.addr, callerTimeout); failure == nil {
+					_ = conn.conn.SetReadDeadline(time.Now().Add(time.Millisecond))
+					if _, err := conn.r.Peek(1); isAlert(err) {
+						failure = err
+					}
+					c.net.pool.discard(conn)
+				}
+			}
+			if g.seen() != tt.hellos || (failure == nil) != (tt.failure == "") || failure != nil && !strings.Contains(failure.Error(), tt.failure) {
+				t.Errorf("%s: the hellos are %q, and the error is %v; want %q and %q", tt.name, g.seen(), failure, tt.hellos, tt.failure)
+			}
+		}
+		time.Sleep(time.Minute) // the silent gateway ends
+	})
+}
