@@ -145,7 +145,7 @@ func TestGaugeOfLastBackup(t *testing.T) {
 				if isAborted {
 					w = breakingWriter{httptest.NewRecorder()}
 				}
-				if err := backupcall.Download(t.Context(), backupCaller(trans, raft.ServerAddress(s.addresses[0])), w); (err != nil) != isAborted {
+				if err := backupcall.Download(t.Context(), backupCaller(trans, "", raft.ServerAddress(s.addresses[0])), w); (err != nil) != isAborted {
 					t.Errorf("aborted: %t, error: %v", isAborted, err)
 				}
 			}
@@ -303,7 +303,7 @@ func expectNoBackups(t *testing.T, opts *options, address string) {
 	must(t, err)
 	defer client.close()
 	for step := backupcall.BeginBackup; step <= backupcall.Cancel; step++ {
-		_, err := backupCaller(client.trans, raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
+		_, err := backupCaller(client.trans, "", raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
 		if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "carries backups only with TLS") {
 			t.Errorf("step %d returns %v, want a refusal that asks for TLS", step, err)
 		}

@@ -141,7 +141,7 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 		remedy = "see " + refusedMoveGuide + ": a change of its address needs a leader."
 	} else if m.Voter || m.Staging {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
-			words.Operands(c.ID), words.Operands(c.ID, c.Other), words.ShellQuote(addressof.Leader(*v.latestStatus)))
+			words.Operands(c.ID), words.Operands(c.ID, c.Other), v.operand(addressof.Leader(*v.latestStatus)))
 	}
 	return c.Caution() + fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
 		"If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",
@@ -188,7 +188,7 @@ func (r *hostsReport) withoutOldMachines(answers []hostcall.Answer) []hostcall.A
 		for _, a := range answers {
 			switch s := g.report.Find(a.ID); {
 			case s == nil:
-			case s.Address == a.Asked:
+			case s.callAt == a.Asked:
 				taken[a.Asked]++
 			case len(g.report.claims) > 0 && slices.ContainsFunc(g.report.Strangers, func(s Stranger) bool { return s.Address == a.Asked }):
 				refused[a.Asked]++

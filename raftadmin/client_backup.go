@@ -2,7 +2,6 @@ package raftadmin
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,8 +126,7 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 	if g != nil {
 		opts.group, r = g.Name, &g.report
 	}
-	leader := r.leader()
-	if leader == nil {
+	if r.leader() == nil {
 		return noEffect{r.explain("no leader can be reached")}
 	}
 	patient, err := dialRaft(&opts, pieceTimeout)
@@ -136,38 +134,43 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 		return noEffect{err}
 	}
 	defer patient.close()
-	address, err := followLeader(patient.trans, leader.Address)
+	id, address, err := r.followLeader(patient.trans)
 	if err != nil {
 		return noEffect{err}
 	}
-	return use(backupCaller(patient.trans, address))
+	return use(backupCaller(patient.trans, id, address))
 }
 
-// followLeader returns the address of the current leader, given the address of an earlier leader.
-// If an election is in progress, followLeader waits for its result.
-func followLeader(trans raft.Transport, address raft.ServerAddress) (raft.ServerAddress, error) {
+// followLeader returns the current leader of the cluster, which had a leader at the time of r. If an
+// election is in progress, followLeader waits for its result.
+func (r *Report) followLeader(trans raft.Transport) (raft.ServerID, raft.ServerAddress, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), pieceTimeout)
 	defer cancel()
+	address, advice := r.leader().callAt, ""
 	for {
 		s, err := raft.AskStatus(ctx, trans, address)
-		if err != nil {
-			return "", fmt.Errorf("the leader does not answer (see raftctl status): %w", err)
+		switch {
+		case err != nil:
+			return "", "", withAdvice(fmt.Errorf("the leader does not answer (see raftctl status): %w", err), advice)
+		case areOtherClusters(s.Cluster, r.Cluster):
+			return "", "", withAdvice(fmt.Errorf("the server at the leader's address, %s, %s", address, phrase.OtherCluster), advice)
+		case s.Role == raft.RoleLeader:
+			return s.ID, address, nil
+		case addressof.Leader(s) != "":
+			address, advice = r.addressOfLeaderIn(s), adviseForwarding(s.Leader.ID, addressof.Leader(s))
 		}
-		if s.Role == raft.RoleLeader {
-			return address, nil
-		}
-		address = cmp.Or(addressof.Leader(s), address)
 		time.Sleep(refreshInterval)
 	}
 }
 
-// backupCaller returns a Caller for the server at an address.
-func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Caller {
+// backupCaller returns a Caller for a server. With the server's ID, the transport keeps its
+// connection even if that leads through a tunnel.
+func backupCaller(trans raft.Transport, id raft.ServerID, target raft.ServerAddress) backupcall.Caller {
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: trans.EncodePeer("", trans.LocalAddr())}
 	return func(ctx context.Context, step backupcall.Request) ([]byte, error) {
 		req := raft.ForwardRequest{RPCHeader: header, Kind: raft.ForwardBackup, Session: step.Transfer, Number: uint64(step.Step), Commands: step.Data}
 		var resp raft.ForwardResponse
-		switch err := trans.(raft.WithForwarding).Forward(ctx, "", target, &req, &resp); {
+		switch err := trans.(raft.WithForwarding).Forward(ctx, id, target, &req, &resp); {
 		case err == nil && len(resp.Reason) == 0:
 			return resp.Status, nil
 		case err == nil:

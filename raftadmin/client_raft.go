@@ -89,11 +89,11 @@ func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 	case leader == nil:
 		return r.explain("no leader can be reached")
 	case op.kind == opAdd:
-		return raft.AskToAdd(ctx, c.trans, leader.Address, op.id, op.address)
+		return raft.AskToAdd(ctx, c.trans, leader.callAt, op.id, op.address)
 	case op.kind == opRemove:
-		return raft.AskToRemove(ctx, c.trans, leader.Address, op.id)
+		return raft.AskToRemove(ctx, c.trans, leader.callAt, op.id)
 	default:
-		return raft.AskToTransfer(ctx, c.trans, leader.Address, op.id)
+		return raft.AskToTransfer(ctx, c.trans, leader.callAt, op.id)
 	}
 }
 

@@ -1,0 +1,142 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/transport/addressof"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/raftadmin/internal/terminal"
+	"github.com/hashicorp/raft/raftadmin/internal/words"
+)
+
+// An operator may name a server at a forwarded port. From the operator's machine, the addresses in
+// that server's configuration may then lead nowhere, or to another cluster with the same IDs. This
+// file keeps raftctl's requests with the cluster that the operator has named.
+
+// isBehindTunnel reports whether the operator has named a server of the cluster s at whose own address
+// a server of another cluster has answered.
+func (s *side) isBehindTunnel(all []statusAnswer) bool {
+	return slices.ContainsFunc(s.answers, func(named statusAnswer) bool {
+		return named.isNamed && slices.ContainsFunc(all, func(a statusAnswer) bool {
+			return lists(named.status, named.status.ID, a.address) && areOtherClusters(a.status.Cluster, s.cluster)
+		})
+	})
+}
+
+// addressToCall returns where to send a request to the member that has given an answer. That is the
+// address of the answer, unless the same server has also answered at its configured address. The
+// operator may have named a load balancer, whose next connection leads to another server.
+func (v *clusterView) addressToCall(m raft.Member, answer statusAnswer) raft.ServerAddress {
+	isSameServer := func(a statusAnswer) bool {
+		s, other := answer.status, a.status
+		return other != nil && other.ID == s.ID && hasSameLeader(other, s) && other.Leader.Since.Equal(s.Leader.Since)
+	}
+	if answer.status == nil || slices.ContainsFunc(v.answers, func(a statusAnswer) bool { return a.address == m.Address && isSameServer(a) }) {
+		return m.Address
+	}
+	return answer.address
+}
+
+// operand returns the quoted address for a command that the advice suggests. That is the given
+// address of a member, unless the most up-to-date server has answered only through a tunnel.
+func (v *clusterView) operand(address raft.ServerAddress) string {
+	if m := v.member(v.latestStatus.ID); m != nil {
+		if at := v.addressToCall(*m, v.statusAnswerOf(m.ID, m.Address)); at != m.Address {
+			address = at
+		}
+	}
+	return words.ShellQuote(address)
+}
+
+// addressOfLeaderIn returns where to call the leader that a later status names.
+func (r *Report) addressOfLeaderIn(s raft.Status) raft.ServerAddress {
+	if known := r.Find(s.Leader.ID); known != nil && known.callAt != known.Address {
+		return known.callAt
+	}
+	return addressof.Leader(s)
+}
+
+// adviseForwarding returns the advice on a leader that other servers know, but that does not answer.
+func adviseForwarding(leader raft.ServerID, address raft.ServerAddress) string {
+	return fmt.Sprintf("If you reach the servers through tunnels, also forward %s, the address of %s, and name that tunnel. "+
+		"Or name the URL of a server's admin handler", address, leader)
+}
+
+// adviseOnSilentLeader returns advice if a member follows a leader that has not answered.
+func (r *Report) adviseOnSilentLeader() string {
+	for _, s := range r.Servers {
+		if s.Status == nil {
+			continue
+		}
+		if leader := r.Find(s.Status.Leader.ID); leader != nil && leader.Status == nil {
+			return adviseForwarding(leader.ID, leader.Address)
+		}
+	}
+	return ""
+}
+
+// withAdvice adds a line of advice to an error, unless the advice is empty.
+func withAdvice(err error, advice string) error {
+	if advice == "" {
+		return err
+	}
+	return errors.Join(err, terminal.Errorf("%s.", advice))
+}
+
+var errOutsider = errors.New("the host there shares no group with the named hosts, and may belong to another cluster")
+
+// withoutOutsiders turns the answers of other clusters' hosts into errors, if the operator may have
+// named a tunnel. Only groups have a cluster ID, so such a host's own groups would otherwise count
+// as those of the named hosts.
+func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) []hostcall.Answer {
+	var related, others []hostcall.Answer
+	for _, h := range hosts {
+		if slices.Contains(named, h.Asked) {
+			related = append(related, h)
+		} else {
+			others = append(others, h)
+		}
+	}
+	if !slices.ContainsFunc(related, func(h hostcall.Answer) bool { return h.Err == nil && h.Asked != h.Address }) {
+		return hosts
+	}
+	for i := 0; i < len(related); i++ {
+		others = slices.DeleteFunc(others, func(h hostcall.Answer) bool {
+			isRelated := sharesGroup(&related[i], &h)
+			if isRelated {
+				related = append(related, h)
+			}
+			return isRelated
+		})
+	}
+	hosts = slices.Clone(hosts)
+	for _, h := range others {
+		if slices.ContainsFunc(h.Replicas, func(r hostcall.Replica) bool { return clusterOf(&r) != 0 }) {
+			i := slices.IndexFunc(hosts, func(other hostcall.Answer) bool { return other.Asked == h.Asked })
+			hosts[i] = hostcall.Answer{Asked: h.Asked, Err: errOutsider}
+		}
+	}
+	return hosts
+}
+
+// sharesGroup reports whether two hosts store a group of one name, and not under different cluster IDs.
+func sharesGroup(a, b *hostcall.Answer) bool {
+	return slices.ContainsFunc(a.Replicas, func(own hostcall.Replica) bool {
+		other := b.Find(string(own.Group))
+		return other != nil && !areOtherClusters(clusterOf(&own), clusterOf(other))
+	})
+}
+
+// clusterOf returns the cluster ID of a replica, or 0 if it has none or does not run.
+func clusterOf(r *hostcall.Replica) raft.ClusterID {
+	if r.Status == nil {
+		return 0
+	}
+	return r.Status.Cluster
+}
+
+// areOtherClusters reports whether two cluster IDs are known, and differ.
+func areOtherClusters(a, b raft.ClusterID) bool { return a != 0 && b != 0 && a != b }
