@@ -34,8 +34,9 @@ import (
 //   - the errors that [raft.Raft.Propose] lists as having no effect.
 //
 // After any other error the command has taken effect once or not at all, and may still take effect.
-// That happens if ctx ends, this server stops, a backup is restored during the call, or servers
-// restart 64 times while an answer is missing. To retry safely after such an error, use [CallOnce].
+// That happens if ctx ends, this server stops, a backup is restored during the call, or 64 other
+// servers write while an answer is missing, where a restart counts as another server. To retry
+// safely after such an error, use [CallOnce].
 //
 // A restore undoes the commands that the backup lacks. A call that is still retrying may then take
 // effect in the restored state.
