@@ -3,6 +3,7 @@ package nodes
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -147,6 +148,43 @@ func TestSlowDialHoldsUpNoListenerThatReads(t *testing.T) {
 			})
 		})
 	}
+}
+
+type slowToRead struct{ raft.LogStore }
+
+func (s slowToRead) GetLog(index uint64, entry *raft.Log) error {
+	time.Sleep(3 * time.Millisecond)
+	return s.LogStore.GetLog(index, entry)
+}
+
+// The pipeline opens while the leader reads the entries of a plain RPC from its disk.
+func TestCatchUpHoldsUpNoListenerThatReads(t *testing.T) {
+	distant.Place{RoundTrip: 120 * time.Millisecond}.Run(t, func(t *testing.T, network *simnet.Network) {
+		start := func(id string, entries ...*raft.Log) *raft.Raft {
+			conf, store := raft.DefaultConfig(), raft.NewInmemStore()
+			conf.LocalID, conf.Logger = raft.ServerID(id), hclog.NewNullLogger()
+			_ = store.StoreLogs(entries)
+			port := &readingPort{Port: network.Listen(id)}
+			r, err := raft.NewRaft(conf, new(rafttest.MockFSM), slowToRead{store}, store, raft.NewInmemSnapshotStore(), port.transport(0))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = r.Shutdown().Error() })
+			return r
+		}
+		alone := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
+		entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(alone)}}
+		for index := uint64(2); index < 500; index++ {
+			entries = append(entries, &raft.Log{Index: index, Term: 1})
+		}
+		leader, joiner := start("a", entries...), start("b")
+		err := errors.Join(distant.Write(leader), leader.AddNonvoter("b", "b", 0, 0).Error())
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := errors.Join(err, joiner.WaitApplied(ctx, leader.LastIndex())); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A new leader gets a command, and perhaps leaves office again, at each moment of its slow dials.
