@@ -184,7 +184,7 @@ func (s *FileSnapshotSink) ID() string { return s.files.ID() }
 // Write appends bytes to the snapshot's state file. After an error the snapshot can't be finished.
 func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	if s.end.done {
-		return 0, s.end.refuseWrite(len(b))
+		return s.end.write(b)
 	}
 	return s.files.Write(b)
 }

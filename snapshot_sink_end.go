@@ -1,8 +1,8 @@
 package raft
 
 import (
-	"cmp"
 	"errors"
+	"slices"
 	"sync/atomic"
 )
 
@@ -14,12 +14,13 @@ import (
 // refuses the second block, which does no harm. But a wrapper that closes the sink before it writes
 // its last block has stored only a part of the state, and that snapshot must fail.
 //
-// A wrapper may hide the sink, so only the refused write's error can tell the two apart. It carries
-// the order of the sink's calls. The write is harmless if all of this holds:
+// A wrapper may hide the sink, so only the refused write's error leads to it. The write is harmless
+// if all of this holds:
 //
-//   - The sink's last call during Persist was a Close, so no block has come too late for that.
-//   - The wrapper's repeated Close writes before it closes the sink.
-//   - A further Close makes a write of the same size, so that is no data that Persist wrote too late.
+//   - The wrapper's repeated Close begins with that write, and the sink's call before it was a Close.
+//   - The wrapper writes again at each further Close, even once a write has succeeded. One that only
+//     flushes its buffer does not.
+//   - Each Close was followed by a write of the same size. Another size is data that came too late.
 
 var (
 	errSinkEnded     = errors.New("snapshot sink is closed")
@@ -33,17 +34,14 @@ var sinkClock atomic.Uint64
 type sinkEnd struct {
 	done bool
 	err  error // the result of Close
-
-	// These are readings of the sinkClock, or 0.
-	closedAt  uint64 // the latest call of Close
-	refusedAt uint64 // the first write that was refused after that call
+	late lateWrites
 }
 
 // close completes a snapshot by calling finish, unless its sink is already closed or cancelled. A
 // repeated Close returns the first result, and a Close after Cancel fails. If that Close succeeded,
 // the caller would compact the log for a snapshot that does not exist.
 func (e *sinkEnd) close(finish func() error) error {
-	e.closedAt, e.refusedAt = sinkClock.Add(1), 0
+	e.late.closedAt, e.late.firstAt = sinkClock.Add(1), 0
 	if !e.done {
 		e.done = true
 		e.err = finish()
@@ -63,23 +61,50 @@ func (e *sinkEnd) cancel(discard func() error) error {
 	return discard()
 }
 
-// refuseWrite returns the error for a write of size bytes to a sink that has ended.
-func (e *sinkEnd) refuseWrite(size int) error {
+// write answers a write to a sink that has ended.
+func (e *sinkEnd) write(b []byte) (int, error) {
 	if !e.hasClosed() {
-		return errSinkEnded
+		return 0, errSinkEnded
 	}
-	now := sinkClock.Add(1)
-	e.refusedAt = cmp.Or(e.refusedAt, now)
-	return lateWriteError{size: size, at: now, closedAt: e.closedAt, firstAt: e.refusedAt}
+	l := &e.late
+	if l.firstAt == 0 {
+		l.firstAt = sinkClock.Add(1)
+		l.sizes = append(l.sizes, len(b))
+	}
+	if l.areDiscarded {
+		return len(b), nil
+	}
+	return 0, lateWriteError{l, l.closedAt, l.firstAt}
 }
 
-// lateWriteError refuses a write to a sink whose snapshot is stored.
-type lateWriteError struct {
-	size int
+// lateWrites records the writes to a sink whose snapshot is stored.
+type lateWrites struct {
+	// These are readings of the sinkClock: for the latest Close, and for the first write after it, or 0.
+	closedAt, firstAt uint64
 
-	// These are readings of the sinkClock: for this write, for the latest Close before it, and for the
-	// first write after that Close.
-	at, closedAt, firstAt uint64
+	sizes        []int // of the first write after each Close
+	areDiscarded bool  // instead of refused, while areRepeatedBy runs
+}
+
+// areRepeatedBy closes the sink's wrapper twice more, and reports whether it writes each time, and
+// whether all these writes have had one size.
+func (l *lateWrites) areRepeatedBy(wrapper SnapshotSink) bool {
+	l.areDiscarded = true
+	defer func() { l.areDiscarded = false }()
+	for range 2 {
+		before := len(l.sizes)
+		l.firstAt = 0
+		if wrapper.Close() != nil || len(l.sizes) == before {
+			return false
+		}
+	}
+	return slices.Min(l.sizes) == slices.Max(l.sizes)
+}
+
+// lateWriteError refuses one of the lateWrites. It has their readings at that moment.
+type lateWriteError struct {
+	writes            *lateWrites
+	closedAt, firstAt uint64
 }
 
 func (lateWriteError) Unwrap() error { return errSinkEnded }
@@ -93,18 +118,11 @@ func (lateWriteError) Error() string {
 func closeAfterPersist(sink SnapshotSink) error {
 	began := sinkClock.Add(1)
 	err := sink.Close()
-	if late, ok := onlyLateWrite(err); ok && late.closedAt < began && began < late.firstAt && repeatsWrite(sink, late) {
+	late, ok := onlyLateWrite(err)
+	if ok && late.closedAt < began && began < late.firstAt && late.writes.areRepeatedBy(sink) {
 		return nil
 	}
 	return err
-}
-
-// repeatsWrite closes a wrapper once more, and reports whether it again begins with the refused write.
-// A wrapper that has only flushed data from its buffer does not.
-func repeatsWrite(sink SnapshotSink, refused lateWriteError) bool {
-	began := sinkClock.Add(1)
-	again, ok := onlyLateWrite(sink.Close())
-	return ok && again.closedAt < began && began < again.at && again.size == refused.size
 }
 
 // onlyLateWrite returns the last refused write in an error. ok is false if the error has any other
@@ -121,7 +139,7 @@ func onlyLateWrite(err error) (last lateWriteError, ok bool) {
 			if !isLate {
 				return late, false
 			}
-			if late.at > last.at {
+			if late.firstAt > last.firstAt {
 				last, ok = late, true
 			}
 		}

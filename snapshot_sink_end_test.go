@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -76,22 +77,43 @@ func TestWrapperWritesAtEachClose(t *testing.T) {
 // bufferedSink is a wrapper that flushes its buffer, and then closes its sink.
 type bufferedSink struct {
 	SnapshotSink
-	buffer *bufio.Writer
+	buffer io.Writer
+	flush  func() error
 }
 
 func (s bufferedSink) Write(b []byte) (int, error) { return s.buffer.Write(b) }
-func (s bufferedSink) Close() error                { return errors.Join(s.buffer.Flush(), s.SnapshotSink.Close()) }
+func (s bufferedSink) Close() error                { return errors.Join(s.flush(), s.SnapshotSink.Close()) }
 
-// Persist closes its sink before a deferred Close of its compressor writes the last block.
-func TestLateBlockInAWrappersBufferFailsTheSnapshot(t *testing.T) {
-	inner, err := createSnapshot(NewInmemSnapshotStore(), entryID{1, 1}, configEntry{}, addrTransport{})
-	must(t, err)
-	sink := bufferedSink{inner, bufio.NewWriter(inner)}
-	must(t, sink.Close())
-	_, err = io.WriteString(sink, "last block")
-	must(t, err)
-	if err := closeAfterPersist(sink); !errors.Is(err, errSinkEnded) {
-		t.Errorf("closing the sink returns %v", err)
+// Persist closes its sink before a deferred Close of its compressor writes the last bytes.
+func TestLateWriteOfPersistFailsTheSnapshot(t *testing.T) {
+	for name, tt := range map[string]struct {
+		wrap        func(SnapshotSink) SnapshotSink
+		closesAgain bool
+	}{
+		"bufio": {wrap: func(sink SnapshotSink) SnapshotSink {
+			buffer := bufio.NewWriter(sink)
+			return bufferedSink{sink, buffer, buffer.Flush}
+		}},
+		"a buffer that retries": {wrap: func(sink SnapshotSink) SnapshotSink {
+			buffer := new(bytes.Buffer)
+			return bufferedSink{sink, buffer, func() error {
+				_, err := buffer.WriteTo(sink)
+				return err
+			}}
+		}},
+		"a block at each Close": {writesLastBlock, true},
+	} {
+		inner, err := createSnapshot(NewInmemSnapshotStore(), entryID{1, 1}, configEntry{}, addrTransport{})
+		must(t, err)
+		sink := tt.wrap(inner)
+		must(t, sink.Close())
+		_, _ = io.WriteString(sink, "checksum") // Persist drops the errors
+		if tt.closesAgain {
+			_ = sink.Close()
+		}
+		if err := closeAfterPersist(sink); !errors.Is(err, errSinkEnded) {
+			t.Errorf("%s: closing the sink returns %v", name, err)
+		}
 	}
 }
 
@@ -114,7 +136,11 @@ type blockStore struct{ SnapshotStore }
 
 func (s blockStore) Create(v SnapshotVersion, index, term uint64, c Configuration, at uint64, trans Transport) (SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(v, index, term, c, at, trans)
-	return scriptedSink{sink, func(write, close func() error) error { return errors.Join(write(), close()) }}, err
+	return writesLastBlock(sink), err
+}
+
+func writesLastBlock(sink SnapshotSink) SnapshotSink {
+	return scriptedSink{sink, func(write, close func() error) error { return errors.Join(write(), close()) }}
 }
 
 func TestRecoveryAndSnapshotsOutlastARepeatedBlock(t *testing.T) {
