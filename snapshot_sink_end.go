@@ -14,13 +14,16 @@ import (
 // refuses the second block, which does no harm. But a wrapper that closes the sink before it writes
 // its last block has stored only a part of the state, and that snapshot must fail.
 //
-// A wrapper may hide the sink, so only the refused write's error leads to it. The write is harmless
+// A wrapper may hide the sink, so only the refused write's error leads to it. The write is forgiven
 // if all of this holds:
 //
 //   - The wrapper's repeated Close begins with that write, and the sink's call before it was a Close.
 //   - The wrapper writes again at each further Close, even once a write has succeeded. One that only
 //     flushes its buffer does not.
 //   - Each Close was followed by a write of the same size. Another size is data that came too late.
+//
+// If Persist itself writes after its Close, a wrapper may hide that data in a block of the usual size.
+// That goes unnoticed, as it does without a wrapper.
 
 var (
 	errSinkEnded     = errors.New("snapshot sink is closed")
@@ -41,7 +44,8 @@ type sinkEnd struct {
 // repeated Close returns the first result, and a Close after Cancel fails. If that Close succeeded,
 // the caller would compact the log for a snapshot that does not exist.
 func (e *sinkEnd) close(finish func() error) error {
-	e.late.closedAt, e.late.firstAt = sinkClock.Add(1), 0
+	e.late.closedAt.Store(sinkClock.Add(1))
+	e.late.firstAt.Store(0)
 	if !e.done {
 		e.done = true
 		e.err = finish()
@@ -67,20 +71,20 @@ func (e *sinkEnd) write(b []byte) (int, error) {
 		return 0, errSinkEnded
 	}
 	l := &e.late
-	if l.firstAt == 0 {
-		l.firstAt = sinkClock.Add(1)
+	if l.firstAt.CompareAndSwap(0, sinkClock.Add(1)) {
 		l.sizes = append(l.sizes, len(b))
 	}
 	if l.areDiscarded {
 		return len(b), nil
 	}
-	return 0, lateWriteError{l, l.closedAt, l.firstAt}
+	return 0, lateWriteError{l, l.closedAt.Load(), l.firstAt.Load()}
 }
 
 // lateWrites records the writes to a sink whose snapshot is stored.
 type lateWrites struct {
 	// These are readings of the sinkClock: for the latest Close, and for the first write after it, or 0.
-	closedAt, firstAt uint64
+	// They are atomic because Persist may leave a goroutine behind that closes the sink again.
+	closedAt, firstAt atomic.Uint64
 
 	sizes        []int // of the first write after each Close
 	areDiscarded bool  // instead of refused, while areRepeatedBy runs
@@ -93,7 +97,7 @@ func (l *lateWrites) areRepeatedBy(wrapper SnapshotSink) bool {
 	defer func() { l.areDiscarded = false }()
 	for range 2 {
 		before := len(l.sizes)
-		l.firstAt = 0
+		l.firstAt.Store(0)
 		if wrapper.Close() != nil || len(l.sizes) == before {
 			return false
 		}
