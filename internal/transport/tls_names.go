@@ -3,7 +3,6 @@ package transport
 import (
 	"crypto/tls"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -48,20 +47,13 @@ func (s *serverNames) prefer(addr, name string) {
 	s.isNamed[addr] = true
 }
 
-// alertWatcher reads from a dialed connection, and forgets the address's name if the peer sends an
-// alert. In TLS 1.3 a server refuses a client only after the client's handshake has succeeded.
-type alertWatcher struct {
-	io.Reader
-	names *serverNames
-	addr  string
-}
-
-func (w alertWatcher) Read(b []byte) (int, error) {
-	n, err := w.Reader.Read(b)
-	if err != nil && isAlert(err) {
-		w.names.prefer(w.addr, "")
+// forgetUnprovenName forgets the name for the address of a connection that ends without any valid
+// response. A handshake alone proves little: in TLS 1.3 a server refuses a client only afterwards,
+// and on a shared port the name may lead to another service.
+func (c *peerConn) forgetUnprovenName() {
+	if c.peer != nil && !c.hasAnswered.Load() {
+		c.net.tls.names.prefer(c.addr, "")
 	}
-	return n, err
 }
 
 // isAlert reports whether the other end of a TLS connection has sent an error.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/codec/msgpack"
 	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
@@ -31,12 +32,19 @@ func (g *gateway) dial() (net.Conn, error) {
 	go func() {
 		conn, _ := port.Accept()
 		defer conn.Close()
-		_, _ = io.Copy(io.Discard, tls.Server(conn, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			if config := g.routeOf(hello.ServerName)(); config != nil {
+		var config *tls.Config
+		secured := tls.Server(conn, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			if config = g.routeOf(hello.ServerName)(); config != nil {
 				return config, nil
 			}
 			return nil, errors.Join(io.EOF, conn.Close())
-		}}))
+		}})
+		if secured.Handshake() == nil && config.NextProtos != nil {
+			_, _ = io.WriteString(secured, "HTTP/1.1 400 Bad Request\r\n\r\n")
+		} else {
+			_, _ = secured.Write(msgpack.AppendString(nil, "b"))
+		}
+		_, _ = io.Copy(io.Discard, secured)
 	}()
 	return network.Listen("client").Dial("gateway", 0)
 }
@@ -77,6 +85,7 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 			otherServer = serving(own, "c", time.Hour, same)
 			expired     = serving(own, "b", -time.Minute, same)
 			site        = serving(public, "b.example", time.Hour, same)
+			https       = serving(own, "b", time.Hour, func(c *tls.Config) { c.NextProtos = []string{"h2"} })
 			hangsUp     = func() *tls.Config { return nil }
 			isSilent    = func() *tls.Config { time.Sleep(2 * callerTimeout); return nil }
 			refusesUs   = serving(own, "b", time.Hour, func(c *tls.Config) {
@@ -86,33 +95,32 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 		for _, tt := range []struct {
 			name, addr, serverName string
 			unnamed, named         route
-			hellos, failure        string // of two dials, and of the second
+			hellos, failure        string // of three dials, and of the last
 		}{
-			{"a server with a public site", "b.example:1", "", server, site, "- -", ""},
-			{"a gateway", "b.example:1", "", hangsUp, server, "- b.example b.example", ""},
-			{"a gateway with a default site", "b.example:1", "", site, server, "- b.example b.example", ""},
-			{"a gateway with a default server", "b.example:1", "", otherServer, server, "- b.example b.example", ""},
-			{"a silent gateway", "b.example:1", "", isSilent, server, "- b.example", ""},
-			{"the service's name", "b.example:1", "kv", hangsUp, hangsUp, "kv kv", "hung up"},
-			{"an IP address", "10.0.0.1:1", "", hangsUp, server, "- -", "hung up"},
-			{"an expired server with a public site", "b.example:1", "", expired, site, "- b.example - b.example", "expired"},
-			{"an expired server behind a gateway", "b.example:1", "", hangsUp, expired, "- b.example - b.example", "expired"},
-			{"an expired server behind a default site", "b.example:1", "", site, expired, "- b.example - b.example", "expired"},
-			{"another server with a public site", "b.example:1", "", otherServer, site, "- b.example - b.example", `not for "b"`},
-			{"a server that refuses a name after the handshake", "b.example:1", "", hangsUp, refusesUs, "- b.example - b.example", "remote error"},
+			{"a server with a public site", "b.example:1", "", server, site, "- - -", ""},
+			{"a gateway", "b.example:1", "", hangsUp, server, "- b.example b.example b.example", ""},
+			{"a gateway with a default site", "b.example:1", "", site, server, "- b.example b.example b.example", ""},
+			{"a gateway with a default server", "b.example:1", "", otherServer, server, "- b.example b.example b.example", ""},
+			{"a silent gateway", "b.example:1", "", isSilent, server, "- b.example b.example", ""},
+			{"a silent server that shares its port", "b.example:1", "", isSilent, https, "- b.example -", "deadline"},
+			{"a lost connection to a shared port", "b.example:1", "", hangsUp, https, "- b.example - b.example - b.example", "want a string"},
+			{"the service's name", "b.example:1", "kv", hangsUp, hangsUp, "kv kv kv", "hung up"},
+			{"an IP address", "10.0.0.1:1", "", hangsUp, server, "- - -", "hung up"},
+			{"an expired server with a public site", "b.example:1", "", expired, site, "- b.example - b.example - b.example", "expired"},
+			{"an expired server behind a gateway", "b.example:1", "", hangsUp, expired, "- b.example - b.example - b.example", "expired"},
+			{"an expired server behind a default site", "b.example:1", "", site, expired, "- b.example - b.example - b.example", "expired"},
+			{"another server with a public site", "b.example:1", "", otherServer, site, "- b.example - b.example - b.example", `not for "b"`},
+			{"a server that refuses a name after the handshake", "b.example:1", "", hangsUp, refusesUs, "- b.example - b.example - b.example", "remote error"},
 		} {
 			config, _ := own.Config("a")
 			config.ServerName = tt.serverName
 			g := &gateway{unnamed: tt.unnamed, named: tt.named}
 			c := newCaller(t, g.dial, &TLS{Config: func() (*tls.Config, error) { return config, nil }})
 			var failure error
-			for range 2 {
+			for range 3 {
 				var conn *peerConn
 				if conn, failure = c.net.dial("b", tt.addr, callerTimeout); failure == nil {
-					_ = conn.conn.SetReadDeadline(time.Now().Add(time.Millisecond))
-					if _, err := conn.r.Peek(1); isAlert(err) {
-						failure = err
-					}
+					_, failure = conn.receive(new([]byte))
 					c.net.pool.discard(conn)
 				}
 			}

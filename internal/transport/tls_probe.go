@@ -32,7 +32,10 @@ func (n *Transport) shakeHands(id, addr string) error {
 		defer context.AfterFunc(n.tls.open, func() { secured.NetConn().Close() })()
 		_ = secured.SetReadDeadline(time.Now().Add(attest.ProbeTimeout))
 		_ = secured.CloseWrite() // the read below reports a broken connection
-		_, err = io.Copy(io.Discard, alertWatcher{secured, &n.tls.names, addr})
+		_, err = io.Copy(io.Discard, secured)
+		if isAlert(err) {
+			n.tls.names.prefer(addr, "")
+		}
 	}
 	if conn != nil {
 		conn.Close()
