@@ -81,7 +81,7 @@ func hasSameLeader(a, b *raft.Status) bool {
 // Callers compare the scores in order; the first is the most important.
 func (s *side) rank(all []statusAnswer) []int {
 	number := map[bool]int{true: 1}
-	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], number[s.isBehindTunnel(all)], len(s.answers), number[s.isNamed()]}
+	return []int{number[s.isNamed() || s.isListed(all)], number[isBehindTunnel(s.cluster, all)], number[s.works()], len(s.answers), number[s.isNamed()]}
 }
 
 // isNamed reports whether the operator has named a server of the cluster s on the command line.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/transport/addressof"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftadmin/internal/terminal"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
@@ -16,12 +15,12 @@ import (
 // that server's configuration may then lead nowhere, or to another cluster with the same IDs. This
 // file keeps raftctl's requests with the cluster that the operator has named.
 
-// isBehindTunnel reports whether the operator has named a server of the cluster s at whose own address
-// a server of another cluster has answered.
-func (s *side) isBehindTunnel(all []statusAnswer) bool {
-	return slices.ContainsFunc(s.answers, func(named statusAnswer) bool {
-		return named.isNamed && slices.ContainsFunc(all, func(a statusAnswer) bool {
-			return lists(named.status, named.status.ID, a.address) && areOtherClusters(a.status.Cluster, s.cluster)
+// isBehindTunnel reports whether the operator has named a server of a cluster at whose own address a
+// server of another cluster has answered.
+func isBehindTunnel(cluster raft.ClusterID, all []statusAnswer) bool {
+	return slices.ContainsFunc(all, func(named statusAnswer) bool {
+		return named.isNamed && named.status != nil && named.status.Cluster == cluster && slices.ContainsFunc(all, func(a statusAnswer) bool {
+			return a.status != nil && lists(named.status, named.status.ID, a.address) && areOtherClusters(a.status.Cluster, cluster)
 		})
 	})
 }
@@ -84,58 +83,6 @@ func withAdvice(err error, advice string) error {
 		return err
 	}
 	return errors.Join(err, terminal.Errorf("%s.", advice))
-}
-
-var errOutsider = errors.New("the host there shares no group with the named hosts, and may belong to another cluster")
-
-// withoutOutsiders turns the answers of other clusters' hosts into errors, if the operator may have
-// named a tunnel. Only groups have a cluster ID, so such a host's own groups would otherwise count
-// as those of the named hosts.
-func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) []hostcall.Answer {
-	var related, others []hostcall.Answer
-	for _, h := range hosts {
-		if slices.Contains(named, h.Asked) {
-			related = append(related, h)
-		} else {
-			others = append(others, h)
-		}
-	}
-	if !slices.ContainsFunc(related, func(h hostcall.Answer) bool { return h.Err == nil && h.Asked != h.Address }) {
-		return hosts
-	}
-	for i := 0; i < len(related); i++ {
-		others = slices.DeleteFunc(others, func(h hostcall.Answer) bool {
-			isRelated := sharesGroup(&related[i], &h)
-			if isRelated {
-				related = append(related, h)
-			}
-			return isRelated
-		})
-	}
-	hosts = slices.Clone(hosts)
-	for _, h := range others {
-		if slices.ContainsFunc(h.Replicas, func(r hostcall.Replica) bool { return clusterOf(&r) != 0 }) {
-			i := slices.IndexFunc(hosts, func(other hostcall.Answer) bool { return other.Asked == h.Asked })
-			hosts[i] = hostcall.Answer{Asked: h.Asked, Err: errOutsider}
-		}
-	}
-	return hosts
-}
-
-// sharesGroup reports whether two hosts store a group of one name, and not under different cluster IDs.
-func sharesGroup(a, b *hostcall.Answer) bool {
-	return slices.ContainsFunc(a.Replicas, func(own hostcall.Replica) bool {
-		other := b.Find(string(own.Group))
-		return other != nil && !areOtherClusters(clusterOf(&own), clusterOf(other))
-	})
-}
-
-// clusterOf returns the cluster ID of a replica, or 0 if it has none or does not run.
-func clusterOf(r *hostcall.Replica) raft.ClusterID {
-	if r.Status == nil {
-		return 0
-	}
-	return r.Status.Cluster
 }
 
 // areOtherClusters reports whether two cluster IDs are known, and differ.

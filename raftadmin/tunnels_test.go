@@ -2,6 +2,7 @@ package raftadmin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -22,6 +23,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/raftadmin/internal/words"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -86,39 +88,42 @@ type operator struct {
 // withTunnels runs a test on servers, and on hosts. The network of production is empty at first.
 func withTunnels(t *testing.T, serverIDs func(*x509.Certificate) []raft.ServerID, test func(o *operator, installProduction func() *installation)) {
 	for kind, groups := range map[string][]string{"nodes": nil, "hosts": {"g"}} {
-		t.Run(kind, func(t *testing.T) {
-			distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
-				files := hostSite{site: site{t: t, dir: t.TempDir()}}
-				withTLS(&files)
-				o := &operator{T: t, authority: files.authority}
-				o.opts.tlsFiles = filepath.Join(files.dir, "ops.pem") + "," + filepath.Join(files.dir, "ca.pem")
-				secure := func(id string) *raft.TransportTLS {
-					if serverIDs != nil {
-						id += ".example"
-					}
-					config, err := o.authority.Config(id)
-					return &raft.TransportTLS{Config: func() (*tls.Config, error) { return config, err }, ServerIDs: serverIDs}
-				}
-				o.staging = install(t, network, secure, groups...)
-				production := simnet.New()
-				production.SetLatency(distant.Zones.RoundTrip / 2)
-				tunnel, direct := network.Listen("ssh"), production.Listen("ops")
-				o.opts.dial = func(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-					if host, isTunnel := strings.CutSuffix(string(to), ":1"); isTunnel {
-						o.dials.Add(1)
-						return tunnel.Dial(raft.ServerAddress(host+":7000"), timeout)
-					}
-					return direct.Dial(to, timeout)
-				}
-				test(o, func() *installation {
-					if groups == nil {
-						return install(t, production, secure)
-					}
-					return install(t, production, secure, "g", "extra")
-				})
-			})
-		})
+		t.Run(kind, func(t *testing.T) { throughTunnels(t, serverIDs, groups, test) })
 	}
+}
+
+// throughTunnels runs a test on hosts with the given groups, or on servers if there are none.
+func throughTunnels(t *testing.T, serverIDs func(*x509.Certificate) []raft.ServerID, groups []string, test func(*operator, func() *installation)) {
+	distant.Zones.Run(t, func(t *testing.T, network *simnet.Network) {
+		files := hostSite{site: site{t: t, dir: t.TempDir()}}
+		withTLS(&files)
+		o := &operator{T: t, authority: files.authority}
+		o.opts.tlsFiles = filepath.Join(files.dir, "ops.pem") + "," + filepath.Join(files.dir, "ca.pem")
+		secure := func(id string) *raft.TransportTLS {
+			if serverIDs != nil {
+				id += ".example"
+			}
+			config, err := o.authority.Config(id)
+			return &raft.TransportTLS{Config: func() (*tls.Config, error) { return config, err }, ServerIDs: serverIDs}
+		}
+		o.staging = install(t, network, secure, groups...)
+		production := simnet.New()
+		production.SetLatency(distant.Zones.RoundTrip / 2)
+		tunnel, direct := network.Listen("ssh"), production.Listen("ops")
+		o.opts.dial = func(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+			if host, isTunnel := strings.CutSuffix(string(to), ":1"); isTunnel {
+				o.dials.Add(1)
+				return tunnel.Dial(raft.ServerAddress(host+":7000"), timeout)
+			}
+			return direct.Dial(to, timeout)
+		}
+		test(o, func() *installation {
+			if groups == nil {
+				return install(t, production, secure)
+			}
+			return install(t, production, secure, "g", "extra")
+		})
+	})
 }
 
 // connect returns a client of the tunnels to the given servers.
@@ -219,11 +224,7 @@ func TestBackupFollowsTheLeaderOnlyInItsCluster(t *testing.T) {
 
 // Production's hosts have the same IDs and addresses, and one more group.
 func TestCommandsForHostsSpareOtherClusters(t *testing.T) {
-	withTunnels(t, nil, func(o *operator, installProduction func() *installation) {
-		if len(o.staging.hosts) == 0 {
-			return
-		}
-		production := installProduction()
+	withTunneledHosts(t, func(o *operator, production *installation) {
 		c := o.connect("ab", "")
 		r, err := c.hosts()
 		must(o.T, err)
@@ -286,4 +287,84 @@ func TestMappedIDsLeadToTheAdminHandler(t *testing.T) {
 			}
 		})
 	}
+}
+
+// withTunneledHosts is withTunnels for hosts alone, with production installed.
+func withTunneledHosts(t *testing.T, test func(o *operator, production *installation)) {
+	throughTunnels(t, nil, []string{"g"}, func(o *operator, installProduction func() *installation) { test(o, installProduction()) })
+}
+
+// redirect makes the operator's connections to some addresses lead to others.
+func (o *operator) redirect(routes map[raft.ServerAddress]raft.ServerAddress) {
+	dial := o.opts.dial
+	o.opts.dial = func(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+		return dial(cmp.Or(routes[to], to), timeout)
+	}
+}
+
+func (o *operator) hostsAt(address string) *hostsReport {
+	c, err := newClient(&o.opts, []string{address})
+	must(o.T, err)
+	defer c.close()
+	r, err := c.hosts()
+	must(o.T, err)
+	return r
+}
+
+func TestStoppedReplicasLinkNoClusters(t *testing.T) {
+	withTunneledHosts(t, func(o *operator, production *installation) {
+		must(o.T, production.nodes["b"].Shutdown(o.Context()))
+		must(o.T, o.staging.nodes["c"].Shutdown(o.Context()))
+		time.Sleep(15 * time.Second)
+		for _, named := range []string{"abc", "a"} {
+			r, err := o.connect(named, "").hosts()
+			must(o.T, err)
+			if r.group("extra") != nil || r.host("b").hasAnswered() && r.host("b").Address != "b:1" {
+				o.Errorf("named %s: the report has %d groups, and b at %s", named, len(r.Groups), r.host("b").Address)
+			}
+		}
+	})
+}
+
+func TestTunnelAtTheConfiguredAddressSparesOtherClusters(t *testing.T) {
+	withTunneledHosts(t, func(o *operator, _ *installation) {
+		o.redirect(map[raft.ServerAddress]raft.ServerAddress{"a:7000": "a:1", "b:7000": "b:1"})
+		r := o.hostsAt("a:7000")
+		if r.group("extra") != nil || r.isOfOtherCluster(r.host("b")) || !r.isOfOtherCluster(r.host("c")) {
+			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
+		}
+		// Without a tunnel, c could be from before a recovery.
+		for _, r := range []*hostsReport{r, o.hostsAt("a:1")} {
+			if advice := strings.Join(r.Advice, " "); !strings.Contains(advice, words.KeepBoth) {
+				o.Errorf("the advice is %q", advice)
+			}
+		}
+	})
+}
+
+func TestAliasHidesNoHost(t *testing.T) {
+	withTunneledHosts(t, func(o *operator, _ *installation) {
+		o.redirect(map[raft.ServerAddress]raft.ServerAddress{"a:7000": "a:1", "b:7000": "b:1", "c:7000": "c:1"})
+		_, err := o.staging.hosts["c"].Open("own", new(agreeingFSM), "c:7000")
+		must(o.T, errors.Join(err, o.staging.nodes["c"].Shutdown(o.Context()), o.staging.hosts["c"].Remove("g")))
+		time.Sleep(15 * time.Second)
+		if r := o.hostsAt("a:1"); !r.host("c").hasAnswered() || r.group("own") == nil {
+			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
+		}
+	})
+}
+
+func TestStatusDescribesTheClusterBehindTheTunnel(t *testing.T) {
+	withTunnels(t, nil, func(o *operator, installProduction func() *installation) {
+		installProduction()
+		if _, r := o.report("a"); r.Health == Stopped || strings.Contains(strings.Join(r.Advice, " "), "raftctl re") {
+			o.Errorf("a healthy cluster gets %q and %q", r.Summary, r.Advice)
+		}
+		must(o.T, errors.Join(o.staging.nodes["a"].Raft.Shutdown().Error(), o.staging.nodes["c"].Raft.Shutdown().Error()))
+		time.Sleep(time.Minute)
+		r, err := o.connect("b", "g").report(statusPatience)
+		if err != nil || r.Health != Stopped || r.Cluster != o.staging.nodes["b"].Status().Cluster {
+			o.Errorf("a cluster without a leader gets %q and %v", r.Summary, err)
+		}
+	})
 }
