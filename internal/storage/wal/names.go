@@ -21,7 +21,9 @@ func CheckNames(segments []*Segment) (unread error) {
 		}
 		now, err := os.Stat(g.Name)
 		switch {
-		case err == nil && (os.SameFile(now, g.identity) || segments[len(segments)-1].hasNewNumber()):
+		case err == nil && os.SameFile(now, g.identity):
+		case err == nil && segments[len(segments)-1].hasNewNumber():
+			// The last segment is always open, so it shows whether the numbers are stable.
 		case err == nil && i+1 < len(segments) && uint64(now.Size()) == segments[i+1].PrevEnd:
 			// A full copy of a finished segment is as good as the original.
 		case g.isRetired():
