@@ -2,6 +2,7 @@ package raftadmin
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -12,18 +13,42 @@ import (
 
 var errOutsider = errors.New("the host there may belong to another cluster, because it runs no group with the named hosts")
 
+// outsider is a host that seems to belong to another cluster.
+type outsider struct {
+	address      raft.ServerAddress
+	hasOwnGroups bool // it is in the report, but some of its groups are not
+}
+
 // withoutOutsiders keeps other clusters' groups out of the hosts' answers. Only groups have a cluster
 // ID, so the groups of another cluster's host would otherwise count as those of the named hosts.
-func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) []hostcall.Answer {
-	isNamed := func(h hostcall.Answer) bool { return slices.Contains(named, h.Asked) }
-	ours, rest := linkedHosts(hosts, isNamed)
-	if isOnlyThroughTunnels(ours, isNamed) && slices.ContainsFunc(rest, hasClusterID) {
+func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) ([]hostcall.Answer, []outsider) {
+	ours, rest := linkedHosts(hosts, isAmong(named))
+	if leadsElsewhere(ours, rest, named) {
 		return restrict(hosts, rest, nil)
 	}
 	// The configured addresses lead to this cluster, so a host may be one from before a recovery.
 	// Its answers on our groups stay, because the operator must hear of the conflict.
-	outsiders, _ := linkedHosts(rest, func(h hostcall.Answer) bool { return sharesGroup(ours, &h, areOtherClusters) })
-	return restrict(hosts, outsiders, ours)
+	others, _ := linkedHosts(rest, func(h hostcall.Answer) bool { return sharesGroup(ours, &h, areOtherClusters) })
+	return restrict(hosts, others, ours)
+}
+
+// unaskedAliases returns the named hosts' own addresses, if those would show whether the operator has
+// named tunnels or merely aliases.
+func unaskedAliases(hosts []hostcall.Answer, named []raft.ServerAddress) (own []raft.ServerAddress) {
+	ours, rest := linkedHosts(hosts, isAmong(named))
+	if !leadsElsewhere(ours, rest, named) {
+		return nil
+	}
+	for _, h := range ours {
+		if !slices.ContainsFunc(hosts, isAmong([]raft.ServerAddress{h.Address})) {
+			own = append(own, h.Address)
+		}
+	}
+	return own
+}
+
+func isAmong(addresses []raft.ServerAddress) func(hostcall.Answer) bool {
+	return func(h hostcall.Answer) bool { return slices.Contains(addresses, h.Asked) }
 }
 
 // linkedHosts splits the hosts that have answered. linked has those that isFirst selects, and those
@@ -37,31 +62,40 @@ func linkedHosts(hosts []hostcall.Answer, isFirst func(hostcall.Answer) bool) (l
 		}
 		linked = append(linked, rest[i])
 		rest = slices.Delete(rest, i, i+1)
-		joins = func(h hostcall.Answer) bool {
-			return isFirst(h) || sharesGroup(linked, &h, func(a, b raft.ClusterID) bool { return a == b })
-		}
+		joins = func(h hostcall.Answer) bool { return isFirst(h) || isLinked(linked, &h) }
 	}
 }
 
-// isOnlyThroughTunnels reports whether the operator has named a host at another address than its own,
-// and no configured address has led to a further host of that cluster.
-func isOnlyThroughTunnels(ours []hostcall.Answer, isNamed func(hostcall.Answer) bool) bool {
-	return slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return h.Asked != h.Address }) &&
-		!slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return !isNamed(h) })
+// isLinked reports whether h runs a group with one of the hosts. A group without a cluster ID counts
+// only if no other group tells against it.
+func isLinked(hosts []hostcall.Answer, h *hostcall.Answer) bool {
+	areSame := func(a, b raft.ClusterID) bool { return a == b && a != 0 }
+	areUnknown := func(a, b raft.ClusterID) bool { return a == 0 && b == 0 }
+	return sharesGroup(hosts, h, areSame) || sharesGroup(hosts, h, areUnknown) && !sharesGroup(hosts, h, areOtherClusters)
 }
 
-// restrict returns the hosts' answers, in which the outsiders have only the groups that run under
-// another cluster ID on one of ours. An outsider without such a group counts as silent.
-func restrict(hosts, outsiders, ours []hostcall.Answer) []hostcall.Answer {
+// leadsElsewhere reports whether the operator has named a host at another address than its own, and
+// the configured addresses have led only to the rest, which run other groups with IDs.
+func leadsElsewhere(ours, rest []hostcall.Answer, named []raft.ServerAddress) bool {
+	return slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return h.Asked != h.Address }) &&
+		!slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return !slices.Contains(named, h.Asked) }) &&
+		slices.ContainsFunc(rest, hasClusterID)
+}
+
+// restrict returns the hosts' answers, in which the others have only the groups that run under
+// another cluster ID on one of ours. A host without such a group counts as silent.
+func restrict(hosts, others, ours []hostcall.Answer) (_ []hostcall.Answer, outsiders []outsider) {
 	hosts = slices.Clone(hosts)
-	for _, h := range outsiders {
-		h.Replicas = slices.DeleteFunc(slices.Clone(h.Replicas), func(r hostcall.Replica) bool { return !runsOn(ours, &r, areOtherClusters) })
+	for _, h := range others {
+		all := h.Replicas
+		h.Replicas = slices.DeleteFunc(slices.Clone(all), func(r hostcall.Replica) bool { return !runsOn(ours, &r, areOtherClusters) })
 		if len(h.Replicas) == 0 {
 			h = hostcall.Answer{Asked: h.Asked, Err: errOutsider}
 		}
-		hosts[slices.IndexFunc(hosts, func(other hostcall.Answer) bool { return other.Asked == h.Asked })] = h
+		hosts[slices.IndexFunc(hosts, isAmong([]raft.ServerAddress{h.Asked}))] = h
+		outsiders = append(outsiders, outsider{h.Asked, h.Err == nil && len(h.Replicas) < len(all)})
 	}
-	return hosts
+	return hosts, outsiders
 }
 
 // sharesGroup reports whether a group runs on h and on one of the hosts, with cluster IDs that match.
@@ -82,16 +116,15 @@ func hasClusterID(h hostcall.Answer) bool {
 	return slices.ContainsFunc(h.Replicas, func(r hostcall.Replica) bool { return r.Status != nil && r.Status.Cluster != 0 })
 }
 
-// isOfOtherCluster reports whether a group has found another cluster's server at a host's address,
-// and none has found its member there.
-func (r *hostsReport) isOfOtherCluster(h *hostVerdict) (isForeign bool) {
-	for _, g := range r.Groups {
-		if s := g.report.Find(h.ID); s != nil && s.Status != nil {
-			return false
+// addOutsiders marks the hosts that must not be changed, and says if groups were left out.
+func (r *hostsReport) addOutsiders(outsiders []outsider) {
+	for _, o := range outsiders {
+		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Address == o.address }); i >= 0 {
+			r.Hosts[i].isOutsider = true
 		}
-		isForeign = isForeign || slices.ContainsFunc(g.report.Strangers, func(s Stranger) bool {
-			return s.Address == h.Address && s.Status != nil && areOtherClusters(s.Status.Cluster, g.Cluster)
-		})
+		if o.hasOwnGroups && r.uncovered == nil {
+			r.uncovered = fmt.Errorf("groups of the host at %s were left out, because it runs one under another cluster ID; name that address too if the host is yours", o.address)
+			r.Advice = append(r.Advice, "Some "+r.uncovered.Error()+".")
+		}
 	}
-	return isForeign
 }

@@ -16,11 +16,11 @@ import (
 // file keeps raftctl's requests with the cluster that the operator has named.
 
 // isBehindTunnel reports whether the operator has named a server of a cluster at whose own address a
-// server of another cluster has answered.
+// server of another cluster has answered, which the operator has not named.
 func isBehindTunnel(cluster raft.ClusterID, all []statusAnswer) bool {
 	return slices.ContainsFunc(all, func(named statusAnswer) bool {
 		return named.isNamed && named.status != nil && named.status.Cluster == cluster && slices.ContainsFunc(all, func(a statusAnswer) bool {
-			return a.status != nil && lists(named.status, named.status.ID, a.address) && areOtherClusters(a.status.Cluster, cluster)
+			return !a.isNamed && a.status != nil && lists(named.status, named.status.ID, a.address) && areOtherClusters(a.status.Cluster, cluster)
 		})
 	})
 }

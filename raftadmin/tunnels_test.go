@@ -311,8 +311,12 @@ func (o *operator) hostsAt(address string) *hostsReport {
 	return r
 }
 
-func TestStoppedReplicasLinkNoClusters(t *testing.T) {
+func TestStoppedAndUnfoundedGroupsLinkNoClusters(t *testing.T) {
 	withTunneledHosts(t, func(o *operator, production *installation) {
+		for _, host := range []*raftgroups.Host{o.staging.hosts["a"], production.hosts["c"]} {
+			_, err := host.Open("new", new(agreeingFSM), spell("%c:7000", "abc")...)
+			must(o.T, err)
+		}
 		must(o.T, production.nodes["b"].Shutdown(o.Context()))
 		must(o.T, o.staging.nodes["c"].Shutdown(o.Context()))
 		time.Sleep(15 * time.Second)
@@ -330,7 +334,7 @@ func TestTunnelAtTheConfiguredAddressSparesOtherClusters(t *testing.T) {
 	withTunneledHosts(t, func(o *operator, _ *installation) {
 		o.redirect(map[raft.ServerAddress]raft.ServerAddress{"a:7000": "a:1", "b:7000": "b:1"})
 		r := o.hostsAt("a:7000")
-		if r.group("extra") != nil || r.isOfOtherCluster(r.host("b")) || !r.isOfOtherCluster(r.host("c")) {
+		if r.group("extra") != nil || r.host("b").isOutsider || !r.host("c").isOutsider || r.checkComplete() == nil {
 			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
 		}
 		// Without a tunnel, c could be from before a recovery.
@@ -347,6 +351,7 @@ func TestAliasHidesNoHost(t *testing.T) {
 		o.redirect(map[raft.ServerAddress]raft.ServerAddress{"a:7000": "a:1", "b:7000": "b:1", "c:7000": "c:1"})
 		_, err := o.staging.hosts["c"].Open("own", new(agreeingFSM), "c:7000")
 		must(o.T, errors.Join(err, o.staging.nodes["c"].Shutdown(o.Context()), o.staging.hosts["c"].Remove("g")))
+		must(o.T, o.staging.nodes["b"].Shutdown(o.Context()))
 		time.Sleep(15 * time.Second)
 		if r := o.hostsAt("a:1"); !r.host("c").hasAnswered() || r.group("own") == nil {
 			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
@@ -365,6 +370,16 @@ func TestStatusDescribesTheClusterBehindTheTunnel(t *testing.T) {
 		r, err := o.connect("b", "g").report(statusPatience)
 		if err != nil || r.Health != Stopped || r.Cluster != o.staging.nodes["b"].Status().Cluster {
 			o.Errorf("a cluster without a leader gets %q and %v", r.Summary, err)
+		}
+		if len(o.staging.hosts) > 0 {
+			return
+		}
+		// This could be b's machine from before a recovery, named beside the cluster.
+		c, err := newClient(&o.opts, []string{"a:7000", "b:7000", "c:7000", "b:1"})
+		must(o.T, err)
+		defer c.close()
+		if r, err := c.report(statusPatience); err != nil || r.Health == Stopped {
+			o.Errorf("a named cluster gets %q and %v", r.Summary, err)
 		}
 	})
 }
