@@ -23,7 +23,7 @@ type outsider struct {
 // ID, so the groups of another cluster's host would otherwise count as those of the named hosts.
 func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) ([]hostcall.Answer, []outsider) {
 	ours, rest := linkedHosts(hosts, isAmong(named))
-	if leadsElsewhere(ours, rest, named) {
+	if leadsElsewhere(ours, rest) {
 		return restrict(hosts, rest, nil)
 	}
 	// The configured addresses lead to this cluster, so a host may be one from before a recovery.
@@ -36,7 +36,7 @@ func withoutOutsiders(hosts []hostcall.Answer, named []raft.ServerAddress) ([]ho
 // named tunnels or merely aliases.
 func unaskedAliases(hosts []hostcall.Answer, named []raft.ServerAddress) (own []raft.ServerAddress) {
 	ours, rest := linkedHosts(hosts, isAmong(named))
-	if !leadsElsewhere(ours, rest, named) {
+	if !leadsElsewhere(ours, rest) {
 		return nil
 	}
 	for _, h := range ours {
@@ -74,12 +74,10 @@ func isLinked(hosts []hostcall.Answer, h *hostcall.Answer) bool {
 	return sharesGroup(hosts, h, areSame) || sharesGroup(hosts, h, areUnknown) && !sharesGroup(hosts, h, areOtherClusters)
 }
 
-// leadsElsewhere reports whether the operator has named a host at another address than its own, and
-// the configured addresses have led only to the rest, which run other groups with IDs.
-func leadsElsewhere(ours, rest []hostcall.Answer, named []raft.ServerAddress) bool {
-	return slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return h.Asked != h.Address }) &&
-		!slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return !slices.Contains(named, h.Asked) }) &&
-		slices.ContainsFunc(rest, hasClusterID)
+// leadsElsewhere reports whether none of our hosts has answered at its own address, whereas some of the
+// rest run groups with IDs.
+func leadsElsewhere(ours, rest []hostcall.Answer) bool {
+	return !slices.ContainsFunc(ours, func(h hostcall.Answer) bool { return h.Asked == h.Address }) && slices.ContainsFunc(rest, hasClusterID)
 }
 
 // restrict returns the hosts' answers, in which the others have only the groups that run under
@@ -87,13 +85,15 @@ func leadsElsewhere(ours, rest []hostcall.Answer, named []raft.ServerAddress) bo
 func restrict(hosts, others, ours []hostcall.Answer) (_ []hostcall.Answer, outsiders []outsider) {
 	hosts = slices.Clone(hosts)
 	for _, h := range others {
-		all := h.Replicas
-		h.Replicas = slices.DeleteFunc(slices.Clone(all), func(r hostcall.Replica) bool { return !runsOn(ours, &r, areOtherClusters) })
+		hasOwnGroups := slices.ContainsFunc(h.Replicas, func(r hostcall.Replica) bool {
+			return !slices.ContainsFunc(ours, func(our hostcall.Answer) bool { return our.Find(string(r.Group)) != nil })
+		})
+		h.Replicas = slices.DeleteFunc(slices.Clone(h.Replicas), func(r hostcall.Replica) bool { return !runsOn(ours, &r, areOtherClusters) })
 		if len(h.Replicas) == 0 {
 			h = hostcall.Answer{Asked: h.Asked, Err: errOutsider}
 		}
 		hosts[slices.IndexFunc(hosts, isAmong([]raft.ServerAddress{h.Asked}))] = h
-		outsiders = append(outsiders, outsider{h.Asked, h.Err == nil && len(h.Replicas) < len(all)})
+		outsiders = append(outsiders, outsider{h.Asked, h.Err == nil && hasOwnGroups})
 	}
 	return hosts, outsiders
 }
@@ -122,9 +122,9 @@ func (r *hostsReport) addOutsiders(outsiders []outsider) {
 		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Address == o.address }); i >= 0 {
 			r.Hosts[i].isOutsider = true
 		}
-		if o.hasOwnGroups && r.uncovered == nil {
-			r.uncovered = fmt.Errorf("groups of the host at %s were left out, because it runs one under another cluster ID; name that address too if the host is yours", o.address)
-			r.Advice = append(r.Advice, "Some "+r.uncovered.Error()+".")
+		if o.hasOwnGroups && r.LeftOut == "" {
+			r.LeftOut = fmt.Sprintf("groups of the host at %s were left out, because it runs one under another cluster ID; name that address too if the host is yours", o.address)
+			r.Advice = append(r.Advice, "Some "+r.LeftOut+".")
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
@@ -302,8 +303,8 @@ func (o *operator) redirect(routes map[raft.ServerAddress]raft.ServerAddress) {
 	}
 }
 
-func (o *operator) hostsAt(address string) *hostsReport {
-	c, err := newClient(&o.opts, []string{address})
+func (o *operator) hostsAt(addresses ...string) *hostsReport {
+	c, err := newClient(&o.opts, addresses)
 	must(o.T, err)
 	defer c.close()
 	r, err := c.hosts()
@@ -337,6 +338,12 @@ func TestTunnelAtTheConfiguredAddressSparesOtherClusters(t *testing.T) {
 		if r.group("extra") != nil || r.host("b").isOutsider || !r.host("c").isOutsider || r.checkComplete() == nil {
 			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
 		}
+		sent, err := json.Marshal(r)
+		var received hostsReport
+		must(o.T, errors.Join(err, json.Unmarshal(sent, &received)))
+		if received.checkComplete() == nil {
+			o.Error("by URL, the report counts as complete")
+		}
 		// Without a tunnel, c could be from before a recovery.
 		for _, r := range []*hostsReport{r, o.hostsAt("a:1")} {
 			if advice := strings.Join(r.Advice, " "); !strings.Contains(advice, words.KeepBoth) {
@@ -353,8 +360,10 @@ func TestAliasHidesNoHost(t *testing.T) {
 		must(o.T, errors.Join(err, o.staging.nodes["c"].Shutdown(o.Context()), o.staging.hosts["c"].Remove("g")))
 		must(o.T, o.staging.nodes["b"].Shutdown(o.Context()))
 		time.Sleep(15 * time.Second)
-		if r := o.hostsAt("a:1"); !r.host("c").hasAnswered() || r.group("own") == nil {
-			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
+		for _, named := range [][]string{{"a:1"}, {"a:1", "a:7000"}} {
+			if r := o.hostsAt(named...); !r.host("c").hasAnswered() || r.group("own") == nil {
+				o.Errorf("named %s: the report has %d groups, and says of c: %s", named, len(r.Groups), r.host("c").State)
+			}
 		}
 	})
 }
