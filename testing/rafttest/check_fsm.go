@@ -24,15 +24,19 @@ import (
 //
 // command returns one command of a random workload, and must take all its randomness from rng.
 // Choose commands whose order affects both the state and the results. A check fails if the FSM
-// returns a [raft.Halt].
+// panics or returns a [raft.Halt], except at a command that the suite repeats as a client's retry.
 //
-// Two checks detect an FSM that reads the clock, by applying the same commands some 400 days later
-// in virtual time. They call newFSM inside a [testing/synctest] bubble.
+// Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
+// virtual time, from 2000 to 2150. They call newFSM inside a [testing/synctest] bubble.
 //
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
 // text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a
 // common mistake, can pass. To catch that, or if the FSM can encode one state in several ways, pass
 // [FSMState]. [Simulate] needs a Query and Read for it.
+//
+// No check finds a mistake that command does not exercise, such as a panic at a malformed command.
+// Nor does any find a dependence on what all FSMs of one process share, such as the time zone, the
+// host's name or the environment, or on state that neither the results nor the compared state show.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -114,38 +118,20 @@ var fsmChecks = []check[*fsmProbe]{
 	},
 	{
 		"SnapshotAndRestore",
-		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on",
+		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on, also for a repeated command",
 		"a server that was restarted or got a snapshot differs from the others for ever",
-		func(m *fsmProbe) {
-			for _, size := range []int{0, 1, 300} {
-				original, copied := m.newFSM(), m.newFSM()
-				m.apply(original, m.log(1, size))
-				m.restore(copied, m.snapshot(original))
-				m.sameState(fmt.Sprintf("the state restored from a snapshot after %d commands", size), m.state(copied), m.state(original))
-				more := m.log(2, 100)
-				m.sameResults("in an FSM restored from a snapshot, and in the one that this was taken of", more, m.apply(copied, more), m.apply(original, more))
-				m.sameState("the state after Restore and more commands", m.state(copied), m.state(original))
-			}
-		},
+		(*fsmProbe).checkRestore,
 	},
 	{
 		"RestoreReplacesAll",
-		"Restore replaces the whole previous state",
+		"Restore replaces the whole previous state, and all that is derived from it",
 		"a follower that installed a snapshot keeps data that the other servers have deleted",
-		func(m *fsmProbe) {
-			empty, some, full := m.newFSM(), m.newFSM(), m.newFSM()
-			m.apply(some, m.log(1, 50))
-			m.apply(full, m.log(2, 300))
-			for _, source := range []raft.FSM{some, empty, some} {
-				m.restore(full, m.snapshot(source))
-				m.sameState("the state after Restore into an FSM that had another one", m.state(full), m.state(source))
-			}
-		},
+		(*fsmProbe).checkRestoreReplaces,
 	},
 	{
 		"SnapshotIsOfItsMoment",
-		"Persist writes the state as of the call of Snapshot, even if commands are applied before or during Persist",
-		"a snapshot contains commands that the log replays afterwards, so they are applied twice",
+		"Persist writes the state as of the call of Snapshot, and commands before or during Persist have their usual effect",
+		"a snapshot contains commands that the log replays afterwards, so they are applied twice, or a server loses commands",
 		(*fsmProbe).checkMoment,
 	},
 	{
@@ -211,25 +197,6 @@ var configurationChecks = []check[*fsmProbe]{
 	},
 }
 
-func (m *fsmProbe) checkMoment() {
-	fsm, want := m.newFSM(), m.newFSM()
-	m.apply(fsm, m.log(1, 200))
-	m.apply(want, m.log(1, 200))
-	handle := m.handle(fsm)
-	m.apply(fsm, m.log(2, 200))
-	persisted := make(chan []byte, 1)
-	done := m.spawn(func() { persisted <- m.persist(handle) })
-	m.apply(fsm, m.log(3, 500)) // concurrently with Persist, as on a server
-	<-done
-	handle.Release()
-	if m.failed() {
-		return
-	}
-	restored := m.newFSM()
-	m.restore(restored, <-persisted)
-	m.sameState("the state in a snapshot that was persisted after later commands", m.state(restored), m.state(want))
-}
-
 func (m *fsmProbe) checkPersist() {
 	fsm := m.newFSM()
 	m.apply(fsm, m.log(1, 300))
@@ -286,7 +253,7 @@ func (m *fsmProbe) checkDamaged() {
 	attempt := func(name string, r io.Reader) {
 		source := &countedCloser{Reader: r}
 		if err := restoreAny(restored, source); err == nil && !reflect.DeepEqual(m.state(restored), want) {
-			m.errorf("Restore of a snapshot that %s returns no error, and leaves a wrong state", name)
+			m.errorf("Restore of a snapshot that %s returns no error, and leaves a wrong state%s", name, m.encodingHint())
 		}
 		if source.closed == 0 {
 			m.errorf("Restore of a snapshot that %s has not closed its reader", name)
@@ -342,6 +309,8 @@ type fsmProbe struct {
 	command func(rng *rand.Rand) []byte
 	stateOf func(raft.FSM) any // extracts the state to compare; if nil, snapshots are compared
 	openFSM func(dir string) (raft.DurableFSM, error)
+
+	hasWaited bool // Apply has seemed to wait for an open snapshot
 }
 
 // log generates size log entries with commands from the user's workload; equal seeds give equal
@@ -350,11 +319,15 @@ func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log
 	for i := range uint64(size) {
-		e := logEntry(10_000*seed+i+1, 1)
-		e.Type, e.Extensions, e.Data = raft.LogCommand, nil, bytes.Clone(m.command(rng))
-		log = append(log, e)
+		log = append(log, commandEntry(10_000*seed+i+1, m.command(rng)))
 	}
 	return log
+}
+
+func commandEntry(index uint64, command []byte) *raft.Log {
+	e := logEntry(index, 1)
+	e.Type, e.Extensions, e.Data = raft.LogCommand, nil, bytes.Clone(command)
+	return e
 }
 
 func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
@@ -412,6 +385,24 @@ func (m *fsmProbe) restore(fsm raft.FSM, snapshot []byte) {
 	m.must(restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))), "Restore")
 }
 
+// restored returns a new FSM that has restored a snapshot.
+func (m *fsmProbe) restored(snapshot []byte) raft.FSM {
+	fsm := m.newFSM()
+	m.restore(fsm, snapshot)
+	return fsm
+}
+
+// trySnapshot returns a snapshot of fsm, unless that fails or panics.
+func trySnapshot(fsm raft.FSM) (snapshot []byte, ok bool) {
+	err := caught(func() (err error) { snapshot, err = sim.StateOf(fsm); return err })
+	return snapshot, err == nil
+}
+
+// tryRestore reports whether fsm has restored a snapshot without an error or a panic.
+func tryRestore(fsm raft.FSM, snapshot []byte) bool {
+	return caught(func() error { return restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))) }) == nil
+}
+
 func (m *fsmProbe) state(fsm raft.FSM) any {
 	if m.stateOf != nil {
 		return m.stateOf(fsm)
@@ -422,8 +413,30 @@ func (m *fsmProbe) state(fsm raft.FSM) any {
 func (m *fsmProbe) sameState(what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		x, y := sim.Apart(got, want)
-		m.errorf("%s is %s, want %s", what, x, y)
+		m.errorf("%s is %s, want %s%s", what, x, y, m.encodingHint())
 	}
+}
+
+// statesApart describes how the states of two FSMs differ, or returns "".
+func (m *fsmProbe) statesApart(a, b raft.FSM) string {
+	stateA, stateB := m.state(a), m.state(b)
+	if reflect.DeepEqual(stateA, stateB) {
+		return ""
+	}
+	x, y := sim.Apart(stateA, stateB)
+	return fmt.Sprintf("the states are %s and %s", x, y)
+}
+
+// encodingHint returns the line that follows a report of different states, if any.
+func (m *fsmProbe) encodingHint() string {
+	if m.stateOf != nil {
+		return ""
+	}
+	return encodingHint("pass FSMState")
+}
+
+func encodingHint(remedy string) string {
+	return "\nStates are compared by their snapshots' bytes. If one state has several encodings, as a map has in gob or protobuf, " + remedy + "."
 }
 
 // sameResults fails the running check if two FSMs returned different results for the same log.

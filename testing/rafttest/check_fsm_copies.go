@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime/debug"
+	"slices"
 	"sort"
 	"testing"
 	"time"
@@ -20,6 +21,10 @@ import (
 // muchLater is how far virtual time advances to expose an FSM that reads the clock: far enough to
 // change every field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
+
+// ages is how far virtual time advances to pass every deadline that a command is likely to carry.
+// A bubble's clock starts in 2000.
+const ages = 150*365*24*time.Hour + muchLater
 
 // effect holds the responses and the final state of a fresh FSM that has applied a log.
 type effect struct {
@@ -68,7 +73,7 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 // same results and state.
 func (m *fsmProbe) checkDeterminism() {
 	if diff := effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
-		m.errorf("%s\n%s", diff, usualCauses)
+		m.errorf("%s\n%s%s", diff, usualCauses, m.encodingHint())
 	}
 }
 
@@ -78,11 +83,60 @@ func (m *fsmProbe) checkClock() {
 	log := m.log(1, 500)
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
+	gap, diff := muchLater, effectsApart(log, early, late)
+	if diff == "" {
+		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
+	}
+	if diff == "" {
+		return
+	}
 	if effectsApart(log, early, early) != "" {
 		m.skipf("two FSMs differ even without a time gap; see the check Determinism")
 	}
-	if diff := effectsApart(log, early, late); diff != "" {
-		m.errorf("now and %v later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.", muchLater, diff)
+	m.errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
+		gap/(24*time.Hour), diff)
+}
+
+// effectSeenAfterAges returns a function that applies a log at the given age. It samples the state,
+// since later commands may erase a difference. It reads the samples only after ages, because a reader
+// may rightly hide what has expired. Snapshots carry them there; other checks report if those fail.
+func (m *fsmProbe) effectSeenAfterAges(age time.Duration) func([]*raft.Log) effect {
+	return func(log []*raft.Log) (e effect) {
+		var snapshots [][]byte
+		m.later(age, func() {
+			fsm := m.newFSM()
+			for part := range slices.Chunk(log, 20) {
+				e.results = append(e.results, m.apply(fsm, part)...)
+				snapshot, ok := trySnapshot(fsm)
+				if !ok {
+					return
+				}
+				snapshots = append(snapshots, snapshot)
+			}
+		})
+		m.later(ages, func() {
+			var states []any
+			for _, snapshot := range snapshots {
+				fsm := m.newFSM()
+				if !tryRestore(fsm, snapshot) {
+					return
+				}
+				states = append(states, m.state(fsm))
+			}
+			e.state = states
+		})
+		return e
+	}
+}
+
+// reportIfRepeatable fails a check that has passed so far if find describes a difference, twice in a
+// row. It ignores FSMs that differ anyway, which is for the check Determinism to report.
+func (m *fsmProbe) reportIfRepeatable(find func() string) {
+	if m.failed() {
+		return
+	}
+	if diff := find(); diff != "" && find() != "" && effectsApart(m.log(1, 300), m.effect, m.effect) == "" {
+		m.errorf("%s%s", diff, m.encodingHint())
 	}
 }
 

@@ -108,13 +108,22 @@ func (m *fsmProbe) durableLog(size int) []*raft.Log {
 	return log
 }
 
-// rounds is how often a process is killed in each check.
-const rounds = 4
+const (
+	// rounds is how often a process is killed in each check, at least.
+	rounds = 4
+
+	// Most kills miss the gap between two transactions of one call. So there are up to maxRounds of
+	// them, as long as killTime lasts.
+	maxRounds = 24
+	killTime  = 5 * time.Second
+)
 
 func (m *fsmProbe) checkKilledApplying(call string) {
 	dir := m.directory()
 	reference, applied, log := m.newFSM(), uint64(0), m.durableLog(victimLog)
-	for range rounds {
+	start := time.Now()
+	isWorthMore := func() bool { return !m.failed() && time.Since(start) < killTime && applied < victimLog/2 }
+	for round := 0; round < rounds || round < maxRounds && isWorthMore(); round++ {
 		m.kill(victim{Call: call, Directory: dir})
 		m.reopen(dir, func(fsm raft.DurableFSM, last entryPosition) {
 			if last.Index > victimLog || last.Index > 0 && log[last.Index-1].Term != last.Term || last.Index < applied {
@@ -129,8 +138,11 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 			}
 		})
 	}
+	if m.failed() {
+		m.errorf("The index is probably stored apart from the state. Write both in one transaction.")
+	}
 	if applied == 0 {
-		m.errorf("nothing is on disk after %d processes, which made several calls each: the FSM is not durable, or flushes too rarely to be checked", rounds)
+		m.errorf("nothing is on disk after several processes, which made several calls each: the FSM is not durable, or flushes too rarely to be checked")
 	}
 }
 

@@ -85,6 +85,9 @@ func (f *fileFSM) Apply(e *raft.Log) any {
 		f.table = now
 		f.tableFSM.mu.Unlock()
 	}
+	if f.fault == "the position follows the state" {
+		f.write(f.last)
+	}
 	f.write(entryPosition{e.Index, e.Term})
 	return result
 }
@@ -147,6 +150,7 @@ func TestCheckFSMFindsDurableFaults(t *testing.T) {
 		"one too few":                      {"KilledInApply": "but the state found after the process was killed within Apply is", "KilledInApplyBatch": "within ApplyBatch is"},
 		"no term":                          {"LastDurable": "LastDurable returns {Index:1 Term:0}"},
 		"the position is written first":    {"KilledInApply": "but the state found"},
+		"the position follows the state":   {"KilledInApply": "one transaction"},
 		"a batch is written in pieces":     {"KilledInApplyBatch": "but the state found"},
 		"RestoreAt keeps the old position": {"LastDurable": "after RestoreAt with"},
 		"RestoreAt writes in two steps":    {"KilledInRestoreAt": "but the state found"},

@@ -220,8 +220,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"SeveralSinks",
-		"several snapshots may be written at once, and another goroutine may close a sink",
-		"a snapshot that a leader sends is mixed with one that this server takes",
+		"several snapshots may be written at once, another goroutine may close a sink, and the newest snapshot stays even if an older one is closed later",
+		"a snapshot that a leader sends is mixed with one that this server takes, or is replaced by it",
 		func(s *snapshotProbe) {
 			a, b := newSnapshotOf(5, 2, 70_000), newSnapshotOf(9, 2, 90_000)
 			sinkA, sinkB := s.create(a), s.create(b)
@@ -235,6 +235,13 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			<-s.spawn(func() { s.finish(sinkB, b) })
 			s.verifyOpen(b)
 			s.verifyNewest(b)
+			slow, newer := newSnapshotOf(11, 2, 1000), newSnapshotOf(13, 2, 1000)
+			sink := s.create(slow)
+			s.fill(sink, slow)
+			s.write(newer)
+			_ = sink.Close() // a store may refuse an outdated snapshot
+			s.verifyNewest(newer)
+			s.verifyOpen(newer)
 		},
 	},
 	{

@@ -222,6 +222,17 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 			}}
 		}}
 	}, map[string]string{"SeveralSinks": "other bytes"})
+	use("the snapshot that is closed last replaces the others", func(dir string, s raft.SnapshotStore) raft.SnapshotStore {
+		return &faultySnapshots{SnapshotStore: s, create: func(sink raft.SnapshotSink) raft.SnapshotSink {
+			return &faultySink{SnapshotSink: sink, close: func(sink raft.SnapshotSink) error {
+				metas, _ := s.List()
+				for _, meta := range metas {
+					_ = os.RemoveAll(filepath.Join(dir, "snapshots", meta.ID))
+				}
+				return sink.Close()
+			}}
+		}}
+	}, map[string]string{"SeveralSinks": "List"})
 	sinks("slices are kept until Close", func() faultySink {
 		var kept [][]byte
 		return faultySink{write: func(_ raft.SnapshotSink, b []byte) (int, error) {

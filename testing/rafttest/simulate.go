@@ -147,10 +147,15 @@ func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	if err := opts.Upgrade.validate(); err != nil {
 		return &Report{Seed: opts.Seed}, err
 	}
+	var hint string
+	if opts.SameState == nil {
+		hint = encodingHint("set SameState")
+	}
 	opts.setDefaults()
 	var s *simulation
 	err := sim.RunBubble(t, opts.Seed, func(t *testing.T) {
 		s = newSimulation(t, opts)
+		s.encodingHint = hint
 		s.play()
 	})
 	if s == nil {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -30,6 +29,8 @@ const (
 // simulation.play, unless their comments say otherwise. The embedded Agenda is the queue of work
 // scheduled for that goroutine.
 type simulation struct {
+	encodingHint string // follows a report of different states; empty if the user has set SameState
+
 	sim.Agenda
 	opts    SimulateOptions
 	plan    simPlan
@@ -44,7 +45,7 @@ type simulation struct {
 	troubles []*trouble
 	disks    []*Disk                // every disk created, including wiped ones
 	fsms     []*simFSM              // the servers' FSMs that are not closed yet
-	replays  []raft.FSM             // the FSMs made for replays, closed at the end
+	replays  []raft.FSM             // the open FSMs that were made for replays
 	members  map[raft.ServerID]bool // the members of the final configuration
 	changing bool                   // a change of the membership is under way
 
@@ -191,21 +192,16 @@ func (s *simulation) play() {
 	if s.opts.Upgrade != nil {
 		s.checkUpgrade()
 	}
-	s.closeFSMs(func(*simFSM) bool { return true })
-	for _, fsm := range s.replays {
-		s.check(sim.CloseFSM(fsm))
-	}
+	s.closeFSMs()
+	s.closeReplays()
 }
 
-// closeFSMs closes the servers' FSMs for which isOver returns true.
-func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
-	s.fsms = slices.DeleteFunc(s.fsms, func(f *simFSM) bool {
-		if !isOver(f) {
-			return false
-		}
+// closeFSMs closes the servers' FSMs.
+func (s *simulation) closeFSMs() {
+	for _, f := range s.fsms {
 		s.hooked("Close of an FSM", sim.CloseFSM(f.FSM))
-		return true
-	})
+	}
+	s.fsms = nil
 }
 
 // fail marks the simulation as failed, and adds err to the errors that it returns. Any goroutine
@@ -460,74 +456,4 @@ func (s *simulation) stopAll() {
 	}
 	s.took = time.Since(s.begin)
 	time.Sleep(time.Minute)
-	// Close the FSMs that simulation.compare does not need. Otherwise their goroutines would keep
-	// running throughout the long sleep in compare.
-	s.closeFSMs(func(f *simFSM) bool {
-		return !slices.ContainsFunc(s.servers(), func(sv *simServer) bool { return sv.last == f })
-	})
-}
-
-// compare checks that the clients' history is linearizable, and that each member's final FSM equals
-// a replay of the log. The replay runs much later in virtual time. That exposes an FSM whose state
-// depends on the clock, even if the FSM uses only a coarse value such as the date.
-func (s *simulation) compare() {
-	time.Sleep(muchLater)
-	committed := s.journal.commands()
-	if err := s.model().Check(s.history.Operations(), committed); err != nil {
-		s.fail(err)
-		return
-	}
-	shown := s.journal.entries()
-	replayed := s.replay(shown)
-	var differing []*simServer
-	for _, sv := range s.servers() {
-		switch fsm := sv.last; {
-		case !s.members[sv.ID()]:
-		case fsm.number != s.journal.number():
-			s.fail(violation(entriesMissing, "%s has %d entries in its FSM at %d, others %d", sv.ID(), fsm.number, fsm.last, s.journal.number()))
-		case !s.opts.SameState(fsm.FSM, replayed):
-			differing = append(differing, sv)
-		}
-	}
-	if len(differing) > 0 {
-		first := differing[0]
-		s.fail(violation(differentFSM, "on %d servers; %s has %s\n%s", len(differing), first.ID(), sim.StatesApart(first.last.FSM, replayed), s.origin(shown)))
-	}
-}
-
-// model returns the reference for the linearizability check, built from the user's FSM and
-// callbacks.
-func (s *simulation) model() Model {
-	return Model{NewFSM: s.newReplay, Read: s.opts.Read, Equal: s.opts.Equal, unmarked: true}
-}
-
-// newReplay makes an FSM for a replay of the log, and registers it for closing.
-func (s *simulation) newReplay() raft.FSM {
-	fsm := s.opts.NewFSM()
-	s.replays = append(s.replays, fsm)
-	return fsm
-}
-
-// replay applies entries to a new FSM.
-func (s *simulation) replay(log []raft.Log) raft.FSM {
-	fsm := s.newReplay()
-	for _, e := range log {
-		s.model().apply(fsm, e)
-	}
-	return fsm
-}
-
-// origin returns a hint about why FSMs have diverged. It replays the log twice, a long time apart.
-// If the two replays differ, origin finds the first command that makes them differ.
-func (s *simulation) origin(log []raft.Log) string {
-	differs := func(entries int) bool {
-		early := s.replay(log[:entries])
-		time.Sleep(muchLater)
-		return !s.opts.SameState(early, s.replay(log[:entries]))
-	}
-	if !differs(len(log)) {
-		return "two replays of the log give the same: look at Snapshot and Restore, and at what is shared between FSMs"
-	}
-	at := sort.Search(len(log)-1, func(i int) bool { return differs(i + 1) })
-	return fmt.Sprintf("two replays of the log also differ, starting at %s\n%s", entryString(&log[at]), usualCauses)
 }

@@ -1,0 +1,238 @@
+package rafttest
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// auction keeps the bids for some items, each request once. habit names what it does unusually.
+type auction struct {
+	habit string
+
+	open  sync.RWMutex // read-locked by open snapshots
+	mu    sync.Mutex
+	state auctionState
+	count int // of the items, which is derived from the state
+}
+
+type auctionState struct {
+	Items map[string]*auctionItem
+	Seen  map[string]bool
+}
+
+type auctionItem struct{ Bids, Deadline int }
+
+// auctionCommand returns a workload, which depends on the user as well as on rng.
+func auctionCommand(user uint64) func(*rand.Rand) []byte {
+	return func(rng *rand.Rand) []byte {
+		rng = rand.New(rand.NewPCG(rng.Uint64(), user))
+		return fmt.Appendf(nil, "%s item%d %d %x", []string{"offer", "bid", "end"}[rng.IntN(3)], rng.IntN(5), 2020+rng.IntN(60), rng.Uint64())
+	}
+}
+
+func (f *auction) Apply(e *raft.Log) any {
+	switch f.habit {
+	case "waits for a snapshot":
+		f.open.Lock()
+		defer f.open.Unlock()
+	case "refuses during a snapshot":
+		if !f.open.TryLock() {
+			return errors.New("busy")
+		}
+		defer f.open.Unlock()
+	}
+	var verb, name, id string
+	var deadline int
+	_, _ = fmt.Sscan(string(e.Data), &verb, &name, &deadline, &id)
+	f.mu.Lock()
+	switch {
+	case !f.state.Seen[id]:
+	case f.habit == "panics at a retry":
+		panic("with the lock held")
+	case f.habit == "halts at a retry":
+		f.mu.Unlock()
+		return raft.Halt(errFault)
+	}
+	defer f.mu.Unlock()
+	if f.state.Seen[id] {
+		return "again"
+	}
+	f.state.Seen[id] = true
+	f.count -= len(f.state.Items)
+	switch item := f.state.Items[name]; {
+	case verb == "offer":
+		f.state.Items[name] = &auctionItem{Deadline: deadline}
+	case verb == "end":
+		delete(f.state.Items, name)
+	case item != nil && (f.habit != "reads the clock" || time.Now().Year() < item.Deadline):
+		item.Bids++
+	}
+	f.count += len(f.state.Items)
+	if f.habit == "has results of its own" {
+		return rand.Uint64()
+	}
+	return f.count
+}
+
+type auctionSnapshot struct {
+	raft.FSMSnapshot
+	release func()
+}
+
+func (s auctionSnapshot) Release() { s.release() }
+
+func (f *auction) Snapshot() (raft.FSMSnapshot, error) {
+	f.open.RLock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	state := auctionState{maps.Clone(f.state.Items), maps.Clone(f.state.Seen)}
+	for name, item := range state.Items {
+		if f.habit != "copies shallowly" {
+			state.Items[name] = &auctionItem{item.Bids, item.Deadline}
+		}
+	}
+	if f.habit == "forgets requests" {
+		clear(state.Seen)
+	}
+	return auctionSnapshot{raft.SnapshotFunc(func(w io.Writer) error {
+		f.mu.Lock()
+		b, err := json.Marshal(state)
+		f.mu.Unlock()
+		if err == nil {
+			_, err = w.Write(b)
+		}
+		return err
+	}), f.open.RUnlock}, nil
+}
+
+func (f *auction) Restore(r io.ReadCloser) error {
+	defer r.Close()
+	var state auctionState
+	if err := json.NewDecoder(r).Decode(&state); err != nil {
+		return err
+	}
+	if f.habit != "keeps its count" {
+		f.count = 0
+	}
+	f.state, f.count = state, f.count+len(state.Items)
+	return nil
+}
+
+// auctionSuite returns the checks of an auction, whose state is what its clients see.
+func auctionSuite(t *testing.T, habit string, user uint64) suite {
+	newFSM := func() raft.FSM {
+		return &auction{habit: habit, state: auctionState{map[string]*auctionItem{}, map[string]bool{}}}
+	}
+	return fsmSuite(t, newFSM, auctionCommand(user), &checkOptions{fsmState: func(fsm raft.FSM) any {
+		items := maps.Clone(fsm.(*auction).state.Items)
+		if habit == "hides what has expired" {
+			maps.DeleteFunc(items, func(_ string, item *auctionItem) bool { return item.Deadline <= time.Now().Year() })
+		}
+		return items
+	}})
+}
+
+func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
+	var faults []fault
+	for habit, found := range map[string]map[string]string{
+		"copies shallowly":          {"SnapshotIsOfItsMoment": "shares memory"},
+		"refuses during a snapshot": {"SnapshotIsOfItsMoment": "drops or refuses"},
+		"keeps its count":           {"RestoreReplacesAll": "derived from the old state"},
+		"forgets requests":          {"SnapshotAndRestore": "request IDs"},
+		"reads the clock":           {"Clock": "reads the clock"},
+	} {
+		for user := range uint64(6) {
+			faults = append(faults, fault{name: fmt.Sprint(habit, "/", user), found: found, suite: auctionSuite(t, habit, user)})
+		}
+	}
+	testFaults(t, faults)
+}
+
+func TestCheckFSMPassesUnusualFSMs(t *testing.T) {
+	for habit, checks := range map[string]string{
+		"waits for a snapshot":   "SnapshotIsOfItsMoment",
+		"panics at a retry":      "SnapshotAndRestore RestoreReplacesAll",
+		"halts at a retry":       "SnapshotAndRestore RestoreReplacesAll",
+		"hides what has expired": "Clock",
+		"has results of its own": "SnapshotIsOfItsMoment RestoreReplacesAll",
+	} {
+		for _, c := range auctionSuite(t, habit, 0) {
+			if !strings.Contains(checks, c.name) {
+				continue
+			}
+			v := examine(c, t.TempDir(), checkLimit)
+			if len(v.findings) > 0 {
+				t.Errorf("an FSM that %s fails %s: %s", habit, c.name, v.report(c))
+			}
+			if habit == "waits for a snapshot" && !v.hasTolerated {
+				t.Error("a Deviation for an Apply that waits would count as outdated")
+			}
+		}
+	}
+}
+
+// padded writes one state in many ways.
+type padded struct{ MockFSM }
+
+func (f *padded) Snapshot() (raft.FSMSnapshot, error) {
+	return raft.SnapshotFunc(func(w io.Writer) error { _, err := fmt.Fprint(w, rand.Uint64()); return err }), nil
+}
+
+func (f *padded) Restore(r io.ReadCloser) error { return r.Close() }
+
+func TestSeveralEncodingsLeadToTheOption(t *testing.T) {
+	newFSM := func() raft.FSM { return &struct{ raft.FSM }{new(padded)} }
+	testFaults(t, []fault{{
+		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
+		found: map[string]string{"Determinism": "FSMState", "SnapshotAndRestore": "FSMState", "SnapshotIsOfItsMoment": "FSMState"},
+	}})
+	opts := sumOptions(1)
+	opts.Duration, opts.Query, opts.Read, opts.NewFSM, opts.Faults = time.Second, nil, nil, newFSM, Faults{Every: time.Hour}
+	opts.Equal = func(_, _ any) bool { return true }
+	if _, err := SimulateWithErr(t, opts); err == nil || !strings.Contains(err.Error(), "set SameState") {
+		t.Errorf("Simulate returns %v", err)
+	}
+}
+
+// ticking counts the minutes until it is closed.
+type ticking struct {
+	MockFSM
+	stop chan struct{}
+}
+
+func (f *ticking) Close() error { close(f.stop); return nil }
+
+func TestSimulateLetsNoTickerRunForDays(t *testing.T) {
+	var ticks atomic.Int64
+	opts := sumOptions(1)
+	opts.Duration, opts.Query, opts.Read = time.Second, nil, nil
+	opts.NewFSM = func() raft.FSM {
+		f := &ticking{stop: make(chan struct{})}
+		go func() {
+			for {
+				select {
+				case <-time.After(time.Minute):
+					ticks.Add(1)
+				case <-f.stop:
+					return
+				}
+			}
+		}()
+		return f
+	}
+	Simulate(t, opts)
+	if n := ticks.Load(); n > 24*60 {
+		t.Errorf("the FSMs have run for %d minutes", n)
+	}
+}

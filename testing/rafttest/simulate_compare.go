@@ -1,0 +1,109 @@
+package rafttest
+
+import (
+	"fmt"
+	"sort"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
+)
+
+// This file compares the outcome of a simulation with replays of its log.
+
+// compare checks that the clients' history is linearizable, and that each member's final FSM equals
+// a replay of the log. Further replays run much later in virtual time. That exposes an FSM that
+// depends on the clock, even if the FSM uses only a coarse value such as the date.
+func (s *simulation) compare() {
+	shown := s.journal.entries()
+	missing, diff := s.compareServers(shown)
+	s.closeFSMs()
+	if s.differsLater(shown) && diff == "" {
+		diff = fmt.Sprintf("between a replay of the log now, and one %v later", muchLater)
+	}
+	if err := s.model().Check(s.history.Operations(), s.journal.commands()); err != nil {
+		s.fail(err)
+		return
+	}
+	for _, v := range missing {
+		s.fail(v)
+	}
+	if diff != "" {
+		s.fail(violation(differentFSM, "%s\n%s%s", diff, s.origin(shown), s.encodingHint))
+	}
+}
+
+// compareServers returns a violation for each member that lacks entries, and describes how the others
+// differ from a replay of the log.
+func (s *simulation) compareServers(log []raft.Log) (missing []*Violation, diff string) {
+	replayed := s.replay(log)
+	var differing []*simServer
+	for _, sv := range s.servers() {
+		switch fsm := sv.last; {
+		case !s.members[sv.ID()]:
+		case fsm.number != s.journal.number():
+			missing = append(missing, violation(entriesMissing, "%s has %d entries in its FSM at %d, others %d", sv.ID(), fsm.number, fsm.last, s.journal.number()))
+		case !s.opts.SameState(fsm.FSM, replayed):
+			differing = append(differing, sv)
+		}
+	}
+	if len(differing) > 0 {
+		first := differing[0]
+		diff = fmt.Sprintf("on %d servers; %s has %s", len(differing), first.ID(), sim.StatesApart(first.last.FSM, replayed))
+	}
+	return missing, diff
+}
+
+// differsLater reports whether replays of a log differ if muchLater passes between them. No FSM is
+// open meanwhile, because its ticker would take minutes of real time, so the states are carried in
+// snapshots. If those fail, nothing is known.
+func (s *simulation) differsLater(log []raft.Log) bool {
+	early, hasEarly := trySnapshot(s.replay(log))
+	s.closeReplays()
+	time.Sleep(muchLater)
+	late, hasLate := trySnapshot(s.replay(log))
+	a, b := s.newReplay(), s.newReplay()
+	return hasEarly && hasLate && tryRestore(a, early) && tryRestore(b, late) && !s.opts.SameState(a, b)
+}
+
+// origin returns a hint about why FSMs have diverged. If two replays of the log differ, at once or a
+// long time apart, origin finds the first command that makes them differ.
+func (s *simulation) origin(log []raft.Log) string {
+	differs := func(entries int) bool {
+		return !s.opts.SameState(s.replay(log[:entries]), s.replay(log[:entries])) || s.differsLater(log[:entries])
+	}
+	if !differs(len(log)) {
+		return "two replays of the log give the same: look at Snapshot and Restore, and at what is shared between FSMs"
+	}
+	at := sort.Search(len(log)-1, func(i int) bool { return differs(i + 1) })
+	return fmt.Sprintf("two replays of the log also differ, starting at %s\n%s", entryString(&log[at]), usualCauses)
+}
+
+// model returns the reference for the linearizability check, built from the user's FSM and
+// callbacks.
+func (s *simulation) model() Model {
+	return Model{NewFSM: s.newReplay, Read: s.opts.Read, Equal: s.opts.Equal, unmarked: true}
+}
+
+// newReplay makes an FSM for a replay of the log, and registers it for closing.
+func (s *simulation) newReplay() raft.FSM {
+	fsm := s.opts.NewFSM()
+	s.replays = append(s.replays, fsm)
+	return fsm
+}
+
+// replay applies entries to a new FSM.
+func (s *simulation) replay(log []raft.Log) raft.FSM {
+	fsm := s.newReplay()
+	for _, e := range log {
+		s.model().apply(fsm, e)
+	}
+	return fsm
+}
+
+func (s *simulation) closeReplays() {
+	for _, fsm := range s.replays {
+		s.check(sim.CloseFSM(fsm))
+	}
+	s.replays = nil
+}
