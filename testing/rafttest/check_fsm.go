@@ -25,6 +25,8 @@ import (
 // command returns one command of a random workload, and must take all its randomness from rng.
 // Choose commands whose order affects both the state and the results. A check fails if the FSM
 // panics or returns a [raft.Halt], except at a command that the suite repeats as a client's retry.
+// If a repeated command would end the process, turn the repetitions off with a [RareDeviation] for
+// SnapshotAndRestore and RestoreReplacesAll.
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
 // virtual time, from 2000 to 2150. They call newFSM inside a [testing/synctest] bubble.
@@ -37,6 +39,7 @@ import (
 // No check finds a mistake that command does not exercise, such as a panic at a malformed command.
 // Nor does any find a dependence on what all FSMs of one process share, such as the time zone, the
 // host's name or the environment, or on state that neither the results nor the compared state show.
+// A Snapshot or Restore that drops what has expired by the clock passes too.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -54,7 +57,7 @@ func FSMState(state func(raft.FSM) any) CheckOption {
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)
 	return bindChecks(checksFor(t, newFSM, o), func(p *probe) *fsmProbe {
-		m := &fsmProbe{probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM}
+		m := &fsmProbe{probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM, deviations: o.deviations}
 		m.newFSM = func() raft.FSM { return m.another(newFSM) }
 		p.cleanup(m.closeFSMs)
 		return m
@@ -310,7 +313,8 @@ type fsmProbe struct {
 	stateOf func(raft.FSM) any // extracts the state to compare; if nil, snapshots are compared
 	openFSM func(dir string) (raft.DurableFSM, error)
 
-	hasWaited bool // Apply has seemed to wait for an open snapshot
+	deviations map[string]deviation
+	hasWaited  bool // Apply has seemed to wait for an open snapshot
 }
 
 // log generates size log entries with commands from the user's workload; equal seeds give equal

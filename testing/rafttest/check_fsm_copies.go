@@ -107,21 +107,17 @@ func (m *fsmProbe) effectSeenAfterAges(age time.Duration) func([]*raft.Log) effe
 			fsm := m.newFSM()
 			for part := range slices.Chunk(log, 20) {
 				e.results = append(e.results, m.apply(fsm, part)...)
-				snapshot, ok := trySnapshot(fsm)
-				if !ok {
-					return
+				if snapshot, ok := trySnapshot(fsm); ok {
+					snapshots = append(snapshots, snapshot)
 				}
-				snapshots = append(snapshots, snapshot)
 			}
 		})
 		m.later(ages, func() {
 			var states []any
 			for _, snapshot := range snapshots {
-				fsm := m.newFSM()
-				if !tryRestore(fsm, snapshot) {
-					return
+				if fsm := m.newFSM(); tryRestore(fsm, snapshot) {
+					states = append(states, m.state(fsm))
 				}
-				states = append(states, m.state(fsm))
 			}
 			e.state = states
 		})
@@ -218,6 +214,7 @@ func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 		}
 	}()
 	result := fsm.Apply(sim.OwnEntry(e))
+	m.progress.Add(1)
 	m.refuseHalt([]*raft.Log{e}, result)
 	return result
 }

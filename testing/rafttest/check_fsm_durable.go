@@ -139,7 +139,7 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 		})
 	}
 	if m.failed() {
-		m.errorf("The index is probably stored apart from the state. Write both in one transaction.")
+		m.errorf("If the other checks pass, the index is probably stored apart from the state. Write both in one transaction.")
 	}
 	if applied == 0 {
 		m.errorf("nothing is on disk after several processes, which made several calls each: the FSM is not durable, or flushes too rarely to be checked")

@@ -69,6 +69,9 @@ func (f *auction) Apply(e *raft.Log) any {
 		return "again"
 	}
 	f.state.Seen[id] = true
+	if f.habit == "keeps its count, and panics" && f.count != len(f.state.Items) {
+		panic("the count is wrong")
+	}
 	f.count -= len(f.state.Items)
 	switch item := f.state.Items[name]; {
 	case verb == "offer":
@@ -122,7 +125,7 @@ func (f *auction) Restore(r io.ReadCloser) error {
 	if err := json.NewDecoder(r).Decode(&state); err != nil {
 		return err
 	}
-	if f.habit != "keeps its count" {
+	if !strings.HasPrefix(f.habit, "keeps its count") {
 		f.count = 0
 	}
 	f.state, f.count = state, f.count+len(state.Items)
@@ -146,11 +149,12 @@ func auctionSuite(t *testing.T, habit string, user uint64) suite {
 func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 	var faults []fault
 	for habit, found := range map[string]map[string]string{
-		"copies shallowly":          {"SnapshotIsOfItsMoment": "shares memory"},
-		"refuses during a snapshot": {"SnapshotIsOfItsMoment": "drops or refuses"},
-		"keeps its count":           {"RestoreReplacesAll": "derived from the old state"},
-		"forgets requests":          {"SnapshotAndRestore": "request IDs"},
-		"reads the clock":           {"Clock": "reads the clock"},
+		"copies shallowly":            {"SnapshotIsOfItsMoment": "shares memory"},
+		"refuses during a snapshot":   {"SnapshotIsOfItsMoment": "drops or refuses"},
+		"keeps its count":             {"RestoreReplacesAll": "derived from the old state"},
+		"keeps its count, and panics": {"RestoreReplacesAll": "the count is wrong"},
+		"forgets requests":            {"SnapshotAndRestore": "request IDs"},
+		"reads the clock":             {"Clock": "reads the clock"},
 	} {
 		for user := range uint64(6) {
 			faults = append(faults, fault{name: fmt.Sprint(habit, "/", user), found: found, suite: auctionSuite(t, habit, user)})
@@ -234,5 +238,30 @@ func TestSimulateLetsNoTickerRunForDays(t *testing.T) {
 	Simulate(t, opts)
 	if n := ticks.Load(); n > 24*60 {
 		t.Errorf("the FSMs have run for %d minutes", n)
+	}
+}
+
+// expiring deletes its state after an hour, by the clock.
+type expiring struct {
+	MockFSM
+	timer *time.Timer
+}
+
+func (f *expiring) Close() error { f.timer.Stop(); return nil }
+
+func TestSimulateFindsATimerThatChangesTheState(t *testing.T) {
+	opts := sumOptions(1)
+	opts.Duration, opts.Query, opts.Read = time.Second, nil, nil
+	opts.NewFSM = func() raft.FSM {
+		f := new(expiring)
+		f.timer = time.AfterFunc(time.Hour, func() {
+			f.Lock()
+			defer f.Unlock()
+			f.logs = nil
+		})
+		return f
+	}
+	if _, err := SimulateWithErr(t, opts); err == nil || !strings.Contains(err.Error(), differentFSM) {
+		t.Errorf("Simulate returns %v", err)
 	}
 }

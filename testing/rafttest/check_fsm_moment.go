@@ -12,19 +12,20 @@ import (
 // This file checks an FSM that applies commands while a snapshot is open, as it does on a server.
 
 const sharedMemoryCause = "The snapshot probably shares memory with the live state. Snapshot must copy all that Apply changes in place, " +
-	"including what pointers, maps and slices refer to."
+	"including what pointers, maps and slices refer to. If SnapshotAndRestore fails too, mend that first."
 
 func (m *fsmProbe) checkMoment() {
 	fsm, want := m.newFSM(), m.newFSM()
 	m.apply(fsm, m.log(1, 200))
 	m.apply(want, m.log(1, 200))
 	later := slices.Concat(m.log(2, 200), m.log(3, 500))
-	snapshot, _ := m.snapshotBeside(fsm, later, func(a *applier, handle raft.FSMSnapshot) []byte {
+	handle := m.handle(fsm)
+	snapshot, _ := m.snapshotBeside(fsm, handle, later, func(a *applier) []byte {
 		a.applyAndWait(200)
 		a.start(500) // concurrently with Persist, for the race detector
 		return m.persist(handle)
 	})
-	if diff := m.snapshotApart(snapshot, want); diff != "" {
+	if diff := m.snapshotApart(m.restored(snapshot), want); diff != "" {
 		m.fatalf("%s%s", diff, m.encodingHint())
 	}
 	m.reportIfRepeatable(m.momentsApart)
@@ -37,14 +38,22 @@ func (m *fsmProbe) momentsApart() string {
 	const lostCause = "Apply probably drops or refuses commands while a snapshot is open. It may wait instead."
 	fsm, want := m.newFSM(), m.newFSM()
 	for log := range slices.Chunk(m.log(1, moments*commands), commands) {
-		snapshot, results := m.snapshotBeside(fsm, log, func(a *applier, handle raft.FSMSnapshot) []byte {
+		handle, err := fsm.Snapshot()
+		if err != nil { // for example, of an empty state; other checks report that
+			m.apply(fsm, log)
+			m.apply(want, log)
+			continue
+		}
+		snapshot, results := m.snapshotBeside(fsm, handle, log, func(a *applier) []byte {
 			a.applyAndWait(commands / 2)
 			sink := &pausingSink{memorySink: memorySink{room: -1}, pause: sync.OnceFunc(func() { a.applyAndWait(commands / 2) })}
 			m.must(handle.Persist(sink), "Persist")
 			return sink.Bytes()
 		})
-		if diff := m.snapshotApart(snapshot, want); diff != "" {
-			return diff
+		if restored := m.newFSM(); tryRestore(restored, snapshot) {
+			if diff := m.snapshotApart(restored, want); diff != "" {
+				return diff
+			}
 		}
 		if diff := cmp.Or(resultsApart(log, results, m.apply(want, log)), m.statesApart(fsm, want)); diff != "" {
 			return "with an open snapshot and without one, " + diff + "\n" + lostCause
@@ -53,22 +62,21 @@ func (m *fsmProbe) momentsApart() string {
 	return ""
 }
 
-// snapshotApart describes how the state in a snapshot differs from that of want, or returns "".
-func (m *fsmProbe) snapshotApart(snapshot []byte, want raft.FSM) string {
-	if diff := m.statesApart(m.restored(snapshot), want); diff != "" {
+// snapshotApart describes how an FSM that has restored a snapshot differs from want, or returns "".
+func (m *fsmProbe) snapshotApart(restored, want raft.FSM) string {
+	if diff := m.statesApart(restored, want); diff != "" {
 		return "in a snapshot that was persisted after later commands, and at the call of Snapshot, " + diff + "\n" + sharedMemoryCause
 	}
 	return ""
 }
 
-// snapshotBeside opens a snapshot of fsm, and lets persist write it while an applier works through
-// the log. It returns the snapshot and the results of the whole log.
-func (m *fsmProbe) snapshotBeside(fsm raft.FSM, log []*raft.Log, persist func(*applier, raft.FSMSnapshot) []byte) (snapshot []byte, results []any) {
-	handle := m.handle(fsm)
+// snapshotBeside lets persist write an open snapshot of fsm while an applier works through the log,
+// and releases it. It returns the snapshot and the results of the whole log.
+func (m *fsmProbe) snapshotBeside(fsm raft.FSM, handle raft.FSMSnapshot, log []*raft.Log, persist func(*applier) []byte) (snapshot []byte, results []any) {
 	a := m.newApplier(fsm, log)
 	defer func() { results = a.finish() }()
 	defer handle.Release()
-	snapshot = persist(a, handle)
+	snapshot = persist(a)
 	a.wait()
 	return snapshot, nil
 }

@@ -23,7 +23,9 @@ func (m *fsmProbe) checkRestore() {
 		m.sameResults("in an FSM restored from a snapshot, and in the one that this was taken of", more, m.apply(copied, more), m.apply(original, more))
 		m.sameState("the state after Restore and more commands", m.state(copied), m.state(original))
 	}
-	m.reportIfRepeatable(m.retriesApart)
+	if !m.deviations["SnapshotAndRestore"].rare {
+		m.reportIfRepeatable(m.retriesApart)
+	}
 }
 
 // retriesApart repeats the commands before a snapshot, as clients do that have got no answer. It
@@ -34,34 +36,43 @@ func (m *fsmProbe) retriesApart() string {
 	copied := m.restored(m.snapshot(original))
 	slices.Reverse(log) // an FSM may remember only the latest requests
 	log = renumbered(log, log[0].Index+1)
-	want, isAccepted := m.applyRetries(original, log)
-	if !isAccepted {
-		return ""
+	want, err := m.tryApply(original, log)
+	if err != nil {
+		return "" // a service may never propose a command twice
 	}
-	got, isAccepted := m.applyRetries(copied, log)
-	if !isAccepted {
-		return ""
+	const format = "when earlier commands are repeated in a restored FSM and in the original, %v\n" +
+		"The snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
+	got, err := m.tryApply(copied, log)
+	if err != nil {
+		return fmt.Sprintf(format, err)
+	}
+	for i := range got {
+		if fmt.Sprint(got[i]) == fmt.Sprint(want[i]) {
+			got[i] = want[i] // a remembered result may come back with nil for an empty slice
+		}
 	}
 	if diff := cmp.Or(resultsApart(log, got, want), m.statesApart(copied, original)); diff != "" {
-		return "when earlier commands are repeated in a restored FSM and in the original, " + diff +
-			"\nThe snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
+		return fmt.Sprintf(format, diff)
 	}
 	return ""
 }
 
-// applyRetries applies commands that fsm has applied before. A service may never propose one twice,
-// so a panic or a Halt is no failure. It only ends the use of the FSM.
-func (m *fsmProbe) applyRetries(fsm raft.FSM, log []*raft.Log) (results []any, isAccepted bool) {
+// tryApply applies a log. After a panic or a Halt it returns an error, and has closed all FSMs.
+func (m *fsmProbe) tryApply(fsm raft.FSM, log []*raft.Log) (results []any, err error) {
 	for _, e := range log {
 		var result any
-		err := caught(func() error { result = fsm.Apply(sim.OwnEntry(e)); return nil })
-		if h, _ := halt.Find([]any{result}); h != nil || err != nil {
-			m.abandonFSMs()
-			return nil, false
+		err = caught(func() error { result = fsm.Apply(sim.OwnEntry(e)); return nil })
+		if h, _ := halt.Find([]any{result}); h != nil {
+			err = fmt.Errorf("an FSM halts: %v", h.Cause)
 		}
+		if err != nil {
+			m.abandonFSMs()
+			return nil, fmt.Errorf("at the command %s %w", shorten(e.Data), err)
+		}
+		m.progress.Add(1)
 		results = append(results, result)
 	}
-	return results, true
+	return results, nil
 }
 
 // abandonFSMs closes the check's FSMs, of which one may be broken, or may still hold its lock.
@@ -83,32 +94,53 @@ func (m *fsmProbe) checkRestoreReplaces() {
 		m.restore(full, m.snapshot(source))
 		m.sameState("the state after Restore into an FSM that had another one", m.state(full), m.state(source))
 	}
-	m.reportIfRepeatable(func() string { return m.leftoversApart(m.snapshot(empty), m.snapshot(some)) })
-}
-
-// leftoversApart restores the snapshots in turn into a used FSM and into new ones, and describes how
-// those differ at later commands, or returns "". The commands are the ones that Restore has undone,
-// which are the most likely to meet what it has left.
-func (m *fsmProbe) leftoversApart(snapshots ...[]byte) string {
-	const rounds, commands = 10, 40
-	used, all := m.newFSM(), m.log(2, rounds*commands)
-	for i := range rounds {
-		log := renumbered(all[i*commands:][:commands], all[0].Index+uint64(2*i*commands))
-		m.apply(used, log)
-		snapshot := snapshots[i%len(snapshots)]
-		m.restore(used, snapshot)
-		fresh := m.restored(snapshot)
-		log = renumbered(log, log[0].Index+commands)
-		got, isAccepted := m.applyRetries(used, log)
-		if !isAccepted {
+	if m.deviations["RestoreReplacesAll"].rare {
+		return
+	}
+	snapshots := [][]byte{m.snapshot(empty), m.snapshot(some)}
+	m.reportIfRepeatable(func() string {
+		// The commands that Restore has undone are the most likely to meet what it has left. But an FSM
+		// may refuse to see a command twice.
+		diff, err := m.leftoversApart(snapshots, 2)
+		if err != nil {
+			diff, err = m.leftoversApart(snapshots, 3)
+		}
+		if err != nil {
+			diff = err.Error()
+		}
+		if diff == "" {
 			return ""
 		}
-		if diff := cmp.Or(resultsApart(log, got, m.apply(fresh, log)), m.statesApart(used, fresh)); diff != "" {
-			return "after Restore into a used FSM and into a new one, " + diff +
-				"\nRestore probably keeps data that is derived from the old state, such as an index, a sum or a cache."
+		return "after Restore into a used FSM and into a new one, " + diff +
+			"\nRestore probably keeps data that is derived from the old state, such as an index, a sum or a cache."
+	})
+}
+
+// leftoversApart restores the snapshots in turn into an FSM that has applied commands of seed 2, and
+// into new ones. It describes how those then differ at commands of the given seed, or returns "". An
+// error means that the used FSM has panicked or halted.
+func (m *fsmProbe) leftoversApart(snapshots [][]byte, seed uint64) (string, error) {
+	const rounds, commands = 10, 40
+	used, before, after := m.newFSM(), m.log(2, rounds*commands), m.log(seed, rounds*commands)
+	for i := range rounds {
+		first := before[0].Index + uint64(2*i*commands)
+		m.apply(used, renumbered(before[i*commands:][:commands], first))
+		snapshot := snapshots[i%len(snapshots)]
+		m.restore(used, snapshot)
+		fresh, log := m.restored(snapshot), renumbered(after[i*commands:][:commands], first+commands)
+		want, err := m.tryApply(fresh, log)
+		if err != nil {
+			return "", nil
+		}
+		got, err := m.tryApply(used, log)
+		if err != nil {
+			return "", err
+		}
+		if diff := cmp.Or(resultsApart(log, got, want), m.statesApart(used, fresh)); diff != "" {
+			return diff, nil
 		}
 	}
-	return ""
+	return "", nil
 }
 
 // renumbered returns the commands of a log at the indexes from first on.

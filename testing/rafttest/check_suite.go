@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -121,6 +122,8 @@ type probe struct {
 	dir   string        // a temporary directory, empty at first
 	ended chan struct{} // closed when the check has returned, before the cleanups
 
+	progress atomic.Int64 // counts an FSM's applied commands, so that a slow one does not count as hung
+
 	mu       sync.Mutex
 	cleanups []func()
 	findings []string
@@ -152,16 +155,27 @@ func examine(c check[*probe], dir string, limit time.Duration) verdict {
 		defer close(p.ended)
 		p.guard(func() { c.run(p) })
 	})
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-done:
-	case <-timer.C:
+	if !p.awaitWhileBusy(done, limit) {
 		p.errorf("a call has not returned after %v", limit)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return verdict{slices.Clone(p.findings), p.skipped, p.hasTolerated}
+}
+
+// awaitWhileBusy reports whether done is closed before the check goes without progress for limit.
+func (p *probe) awaitWhileBusy(done <-chan struct{}, limit time.Duration) bool {
+	for {
+		before := p.progress.Load()
+		select {
+		case <-done:
+			return true
+		case <-time.After(limit):
+			if p.progress.Load() == before {
+				return false
+			}
+		}
+	}
 }
 
 // spawn runs f on a goroutine and returns a channel that is closed when it is done.

@@ -118,6 +118,9 @@ type Report struct {
 // has refused every command; use raftonce.TicketForTest in Command. If no command has changed the
 // state, Simulate logs a warning and sets [Report].Unchanged.
 //
+// Simulate finds a goroutine of the FSM that changes the state by the clock only if it does so within
+// six hours.
+//
 // If the FSM is a [raft.ComparableFSM], the servers compare their states every few seconds, and any
 // difference fails the simulation. A server whose FSM returns [raft.Halt] is restarted.
 //

@@ -19,7 +19,7 @@ func (s *simulation) compare() {
 	missing, diff := s.compareServers(shown)
 	s.closeFSMs()
 	if s.differsLater(shown) && diff == "" {
-		diff = fmt.Sprintf("between a replay of the log now, and one %v later", muchLater)
+		diff = "between a replay of the log and a later one"
 	}
 	if err := s.model().Check(s.history.Operations(), s.journal.commands()); err != nil {
 		s.fail(err)
@@ -54,24 +54,34 @@ func (s *simulation) compareServers(log []raft.Log) (missing []*Violation, diff 
 	return missing, diff
 }
 
-// differsLater reports whether replays of a log differ if muchLater passes between them. No FSM is
-// open meanwhile, because its ticker would take minutes of real time, so the states are carried in
-// snapshots. If those fail, nothing is known.
+// openTime is how long a replay's own goroutines get to change its state. It is far less than
+// muchLater, because each tick of a ticker takes real time.
+const openTime = 6 * time.Hour
+
+// differsLater reports whether replays of a log differ if openTime or muchLater passes between them.
+// If a snapshot can carry the first one's state, no FSM stays open for the long time.
 func (s *simulation) differsLater(log []raft.Log) bool {
-	early, hasEarly := trySnapshot(s.replay(log))
+	s.closeReplays()
+	early := s.replay(log)
+	time.Sleep(openTime)
+	if !s.opts.SameState(early, s.replay(log)) {
+		return true
+	}
+	snapshot, ok := trySnapshot(early)
+	if copied := s.newReplay(); !ok || !tryRestore(copied, snapshot) || !s.opts.SameState(copied, early) {
+		time.Sleep(muchLater)
+		return !s.opts.SameState(early, s.replay(log))
+	}
 	s.closeReplays()
 	time.Sleep(muchLater)
-	late, hasLate := trySnapshot(s.replay(log))
-	a, b := s.newReplay(), s.newReplay()
-	return hasEarly && hasLate && tryRestore(a, early) && tryRestore(b, late) && !s.opts.SameState(a, b)
+	restored := s.newReplay()
+	return !tryRestore(restored, snapshot) || !s.opts.SameState(restored, s.replay(log))
 }
 
-// origin returns a hint about why FSMs have diverged. If two replays of the log differ, at once or a
-// long time apart, origin finds the first command that makes them differ.
+// origin returns a hint about why FSMs have diverged. If two replays of the log differ, a long time
+// apart, origin finds the first command that makes them differ.
 func (s *simulation) origin(log []raft.Log) string {
-	differs := func(entries int) bool {
-		return !s.opts.SameState(s.replay(log[:entries]), s.replay(log[:entries])) || s.differsLater(log[:entries])
-	}
+	differs := func(entries int) bool { return s.differsLater(log[:entries]) }
 	if !differs(len(log)) {
 		return "two replays of the log give the same: look at Snapshot and Restore, and at what is shared between FSMs"
 	}
