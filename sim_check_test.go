@@ -12,6 +12,8 @@ import (
 //
 // When a property is violated, the checker panics with a value of type breach.
 type checker struct {
+	isAddrOf func(ServerID, ServerAddress) bool // see world.isAddrOf
+
 	shown uint64 // see lastShown
 
 	entries   [][]*fact // for each index, one entry per term that was seen at that index
@@ -78,7 +80,8 @@ func breakf(format string, args ...any) { panic(breach{fmt.Sprintf(format, args.
 
 func newChecker() *checker {
 	return &checker{
-		entries: [][]*fact{nil}, committed: []fact{{entry: &Log{}}}, counted: []uint64{0}, chain: []uint64{0},
+		isAddrOf: func(id ServerID, addr ServerAddress) bool { return addr == addrOf(id) },
+		entries:  [][]*fact{nil}, committed: []fact{{entry: &Log{}}}, counted: []uint64{0}, chain: []uint64{0},
 		leaders: map[uint64]ServerID{}, books: map[ServerID]*book{},
 		commands: map[string]uint64{}, refused: map[string]bool{},
 		restoreNames: map[string]string{}, restores: map[entryID]restoreFact{},
@@ -616,7 +619,7 @@ func (c *checker) answers(from, to ServerID, cmd, resp any) {
 		// A later term on disk is also enough, because the server then cannot vote in the request's
 		// term again.
 		if b.term < req.Term || b.term == req.Term && (b.disk.numbers[string(keyLastVoteTerm)] != req.Term ||
-			!isAddrOf(to, b.disk.values[string(keyLastVoteCand)])) {
+			!c.isAddrOf(to, ServerAddress(b.disk.values[string(keyLastVoteCand)]))) {
 			breakf("%s granted a vote in term %d that is not on its disk", from, req.Term)
 		}
 		c.votes(from, req.Term, serverRef{to, addrOf(to)})

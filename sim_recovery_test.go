@@ -88,7 +88,7 @@ func (h *rehearsal) recover() bool {
 	return err == nil
 }
 
-// mayRefuse reports whether a recovery may fail on the disk: if it is empty, or records an
+// mayRefuse reports whether a recovery may fail on the disk: if it is empty, or has an
 // unrestored snapshot, and there is either no FSM to judge that, or no restored one to fall back to.
 func (h *rehearsal) mayRefuse() bool {
 	hasState, _ := HasExistingState(h.disk, h.disk, h.disk)
@@ -96,7 +96,7 @@ func (h *rehearsal) mayRefuse() bool {
 	isFallback := func(meta *SnapshotMeta) bool {
 		return meta.ID == h.record.base && !h.record.has(meta) && h.record.history.replacedSnapshot.index == 0
 	}
-	return !hasState || len(h.record.items) > 0 && (h.fsm == nil || !slices.ContainsFunc(listed, isFallback))
+	return !hasState || slices.ContainsFunc(listed, h.record.has) && (h.fsm == nil || !slices.ContainsFunc(listed, isFallback))
 }
 
 // start checks that the next start uses the recovery, and that this has the state of one history.

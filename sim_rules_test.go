@@ -340,11 +340,15 @@ func (a *auditor) hasReconfigured(r *node, since int) bool {
 	return was.reconfiguredAt > since || was.configIndex != r.configs.latest().index
 }
 
-// checkForwardedRead is checkRead for an answer to another server. A lease needs no confirmation.
-func (a *auditor) checkForwardedRead(r *node, cmd, answer any) {
+// checkForwardedRead is checkRead for an answer to another server. A lease needs no confirmation;
+// checkPromises checks it instead.
+func (a *auditor) checkForwardedRead(n *simNode, cmd, answer any) {
 	req, ok := cmd.(*ForwardRequest)
-	if ok && req.Kind == ForwardRead && answer.(*ForwardResponse).Indexes != nil && !r.conf().LeaseReads {
-		a.checkRead(r, a.readsAt[req])
+	if !ok || req.Kind != ForwardRead || answer.(*ForwardResponse).Indexes == nil {
+		return
+	}
+	if _, hasLease := n.raft.leasedIndex(n.clock); !hasLease {
+		a.checkRead(n.raft, a.readsAt[req])
 	}
 }
 

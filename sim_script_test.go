@@ -217,7 +217,7 @@ func (s *stage) do(args []string) {
 		n.logs, n.stable = n.disk, n.disk
 	case "move":
 		s.node(args[1]).crash()
-		s.node(args[1]).addr = ServerAddress(args[2])
+		s.node(args[1]).moveTo(ServerAddress(args[2]))
 	case "replace":
 		s.replace(s.node(args[1]), args[2:])
 	case "lead":

@@ -105,7 +105,7 @@ func (a *aimer) compactBehind(follower *simServer) {
 	a.cut[back] = true
 	if follower.node != nil && a.up(follower) {
 		follower.node.holdFSM = true // It would not even look at a snapshot of what it has applied.
-		a.mendIn(a.around(3*a.lossNotice()), follower.node.release)
+		a.mendIn(a.around(3*slowLossNotice), follower.node.release)
 	}
 	a.writeBurst(lead)
 	a.mendIn(a.around(2*roundTrip), func() {
