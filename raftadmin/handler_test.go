@@ -1,9 +1,7 @@
 package raftadmin
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -11,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -102,90 +102,92 @@ func TestHandler(t *testing.T) {
 // works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
 	need.Slow(t)
-	t.Parallel()
-	join := child.FreeAddrs(t, 3)
-	nodes := map[string]*raftnode.Node{}
-	for i, address := range join {
-		id := fmt.Sprintf("n%d", i+1)
-		nodes[id] = openNode(t, raftnode.Config{ID: id, Advertise: address, Join: join})
-	}
-	leader := leaderOf(t, nodes)
-	var others []string
-	for id := range nodes {
-		if id != leader {
-			others = append(others, id)
+	race.Synctest(t, func(t *testing.T) {
+		network, join := newVirtualNetwork(t), spell("n%c:7000", "123")
+		nodes := map[string]*raftnode.Node{}
+		start := func(id string, join []string) {
+			trans := raft.NewNetworkTransport(network.listen(id+":7000"), 3, 10*time.Second, t.Output())
+			nodes[id] = openNode(t, raftnode.Config{ID: id, Transport: trans, Join: join})
 		}
-	}
-	h := &Handler{Raft: nodes[others[0]].Raft, Authorize: func(*http.Request) error { return nil }}
-	post := func(path string, form url.Values) {
-		t.Helper()
-		// An election may be under way.
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			w := request(h, "POST", path, form)
-			if w.Code == 200 {
-				return
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%s %v: %d %s", path, form, w.Code, w.Body)
+		for _, id := range firstThree {
+			start(id, join)
+		}
+		leader := leaderOf(t, nodes)
+		var others []string
+		for id := range nodes {
+			if id != leader {
+				others = append(others, id)
 			}
 		}
-	}
-	get := func(path, want string) {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			w := request(h, "GET", path, nil)
-			if strings.Contains(w.Body.String(), want) {
-				return
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%s: %d %s\nwant %s", path, w.Code, w.Body, want)
+		h := &Handler{Raft: nodes[others[0]].Raft, Authorize: func(*http.Request) error { return nil }}
+		post := func(path string, form url.Values) {
+			t.Helper()
+			// An election may be under way.
+			for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+				w := request(h, "POST", path, form)
+				if w.Code == 200 {
+					return
+				}
+				if time.Now().After(deadline) {
+					t.Fatalf("%s %v: %d %s", path, form, w.Code, w.Body)
+				}
 			}
 		}
-	}
-	get("/raft/ready", "ready")
-	post("/raft/transfer", url.Values{"id": {others[1]}})
-	if got := leaderOf(t, nodes); got != others[1] {
-		t.Errorf("the leader is %s, want %s", got, others[1])
-	}
-	address := child.FreeAddrs(t, 1)[0]
-	nodes["n4"] = openNode(t, raftnode.Config{ID: "n4", Advertise: address, Join: append(join, address)})
-	post("/raft/members", url.Values{"add": {"n4"}, "address": {address}})
-	get("/raft/status", address)
-	post("/raft/members", url.Values{"remove": {"n4"}})
-	stop(t, nodes["n4"])
-	get("/raft/", "All is well.")
-
-	if w := request(h, "POST", "/raft/restore", nil); w.Code != 409 || !strings.Contains(w.Body.String(), "send the archive to "+others[1]) {
-		t.Errorf("a follower answers a restore with %d %s, want 409 and the leader's ID", w.Code, w.Body)
-	}
-
-	stop(t, nodes[leader])
-	get("/raft/", "<title>Writes work without "+leader+". One more failure stops them.</title>")
-
-	server, another := httptest.NewServer(h), httptest.NewServer(http.NotFoundHandler())
-	defer server.Close()
-	defer another.Close()
-	for _, tt := range []struct {
-		args string
-		want int
-		text string
-	}{
-		{server.URL + "/raft/", 1, "Writes work without " + leader},
-		{server.URL + "/raft", 1, "Writes work without " + leader},
-		{"-restart " + leader + " " + server.URL, 0, ""},
-		{"-restart " + others[1] + " " + server.URL, 1, "writes would stop"},
-		{"http://" + join[leader[1]-'1'] + " " + server.URL, 1, "Writes work without " + leader},
-		{another.URL + "/raft/", 2, "/raft/status: 404 Not Found"},
-		{another.URL + " " + join[0], 2, "name all servers by URL"},
-	} {
-		var out, errors bytes.Buffer
-		got := (&command{&out, &errors}).run(append([]string{"status"}, strings.Fields(tt.args)...))
-		if text := out.String() + errors.String(); got != tt.want || !strings.Contains(text, tt.text) {
-			t.Errorf("raftctl status %s: %d %s\nwant %d %s", tt.args, got, text, tt.want, tt.text)
+		get := func(path, want string) {
+			t.Helper()
+			for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+				w := request(h, "GET", path, nil)
+				if strings.Contains(w.Body.String(), want) {
+					return
+				}
+				if time.Now().After(deadline) {
+					t.Fatalf("%s: %d %s\nwant %s", path, w.Code, w.Body, want)
+				}
+			}
 		}
-	}
+		get("/raft/ready", "ready")
+		post("/raft/transfer", url.Values{"id": {others[1]}})
+		if got := leaderOf(t, nodes); got != others[1] {
+			t.Errorf("the leader is %s, want %s", got, others[1])
+		}
+		const address = "n4:7000"
+		start("n4", append(join, address))
+		post("/raft/members", url.Values{"add": {"n4"}, "address": {address}})
+		get("/raft/status", address)
+		post("/raft/members", url.Values{"remove": {"n4"}})
+		stop(t, nodes["n4"])
+		get("/raft/", "All is well.")
 
-	stop(t, nodes[others[1]])
-	get("/raft/ready", "no leader")
-	get("/raft/", "Nothing can be written: ")
+		if w := request(h, "POST", "/raft/restore", nil); w.Code != 409 || !strings.Contains(w.Body.String(), "send the archive to "+others[1]) {
+			t.Errorf("a follower answers a restore with %d %s, want 409 and the leader's ID", w.Code, w.Body)
+		}
+
+		stop(t, nodes[leader])
+		get("/raft/", "<title>Writes work without "+leader+". One more failure stops them.</title>")
+
+		const server, another = "http://server", "http://another"
+		t.Cleanup(network.serve("server", h))
+		t.Cleanup(network.serve("another", http.NotFoundHandler()))
+		for _, tt := range []struct {
+			args string
+			want int
+			text string
+		}{
+			{server + "/raft/", 1, "Writes work without " + leader},
+			{server + "/raft", 1, "Writes work without " + leader},
+			{"-restart " + leader + " " + server, 0, ""},
+			{"-restart " + others[1] + " " + server, 1, "writes would stop"},
+			{"http://" + join[leader[1]-'1'] + " " + server, 1, "Writes work without " + leader},
+			{another + "/raft/", 2, "/raft/status: 404 Not Found"},
+			{another + " " + join[0], 2, "name all servers by URL"},
+		} {
+			if got, text := network.raftctl(strings.Fields("status " + tt.args)...); got != tt.want || !strings.Contains(text, tt.text) {
+				t.Errorf("raftctl status %s: %d %s\nwant %d %s", tt.args, got, text, tt.want, tt.text)
+			}
+		}
+
+		stop(t, nodes[others[1]])
+		get("/raft/ready", "no leader")
+		get("/raft/", "Nothing can be written: ")
+	})
 }

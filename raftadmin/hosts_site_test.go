@@ -35,6 +35,7 @@ type hostSite struct {
 	hasTLS    bool
 	silence   time.Duration // a second if zero
 	tune      func(group string, conf *raft.Config)
+	network   *virtualNetwork // nil in real time
 
 	// wrap wraps the state machine of each replica; may be nil.
 	wrap func(id, group string, mock *rafttest.MockFSM) raft.FSM
@@ -48,12 +49,28 @@ type hostSite struct {
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
-	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL}, groups: groups, authorize: requireToken, handlers: mux}
+	s := &hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 4), web: web.URL}, groups: groups}
+	s.open(mux, web.Close, options)
+	return s
+}
+
+// newVirtualHostSite is like newHostSite for a test in a synctest bubble.
+func newVirtualHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
+	mux, network := http.NewServeMux(), newVirtualNetwork(t)
+	s := &hostSite{site: site{t: t, addresses: spell("n%c:7000", "1234"), web: "http://web"}, groups: groups, network: network}
+	s.open(mux, network.serve("web", mux), options)
+	return s
+}
+
+// open adds the hosts' routes to mux, and starts the hosts. closeWeb ends the server of mux.
+func (s *hostSite) open(mux *http.ServeMux, closeWeb func(), options []func(*hostSite)) {
+	t := s.t
+	s.dir, s.authorize, s.handlers = t.TempDir(), requireToken, mux
 	for _, option := range options {
 		option(s)
 	}
 	t.Cleanup(func() {
-		web.Close()
+		closeWeb()
 		for id := range s.hosts.Range {
 			s.stop(id.(string))
 		}
@@ -76,7 +93,7 @@ func newHostSite(t *testing.T, groups map[string][]string, options ...func(*host
 		respond(w, "", err)
 	})
 	s.write("token", []byte("me\n"))
-	for _, ids := range groups {
+	for _, ids := range s.groups {
 		for _, id := range ids {
 			if s.host(id) == nil {
 				must(t, s.start(id))
@@ -84,7 +101,6 @@ func newHostSite(t *testing.T, groups map[string][]string, options ...func(*host
 		}
 	}
 	s.awaitWell()
-	return s
 }
 
 // withTLS makes the hosts refuse plain connections, and gives raftctl a certificate.
@@ -121,6 +137,9 @@ func (s *hostSite) start(id string) error {
 	config.Tune, config.TLS = s.tune, s.tlsOf(id)
 	if s.hasTLS {
 		config.TLS = &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}
+	}
+	if s.network != nil {
+		config.Advertise, config.Stream = "", s.network.listen(s.address(id))
 	}
 	host, err := raftgroups.Open(config)
 	if err != nil {
@@ -196,6 +215,9 @@ func (s *hostSite) raftctl(line string) (exit int, output string) {
 	}
 	if s.hasGuidesTLS {
 		args = slices.Insert(args, 1, "-tls", filepath.Join(s.dir, "ops.pem")+","+filepath.Join(s.dir, "ca.crt"))
+	}
+	if s.network != nil {
+		return s.network.raftctl(args...)
 	}
 	var out bytes.Buffer
 	exit = (&command{&out, &out}).run(args)

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -36,79 +37,82 @@ func (s *hostSite) get(id, route string) string {
 // page.
 func TestStatusOfHosts(t *testing.T) {
 	need.Slow(t)
-	t.Parallel()
-	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
-	s.await("status @n1", 0, "All is well.", "n4    "+s.address("n4")+"  1 ")
-	s.await("status -json URL/n1", 0, `"name": "far"`)
-	s.await("status -restart n2 @n1", 0)
-	s.expect("status -restart n9 @n1", 1, "the hosts are n1, n2, n3 and n4")
-	s.expect("status -group= @n1", 2, "-group is empty")
-	s.expect("transfer n1 @n1", 2, "needs -group NAME")
+	race.Synctest(t, func(t *testing.T) {
+		s := newVirtualHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
+		s.await("status @n1", 0, "All is well.", "n4    "+s.address("n4")+"  1 ")
+		s.await("status -json URL/n1", 0, `"name": "far"`)
+		s.await("status -restart n2 @n1", 0)
+		s.expect("status -restart n9 @n1", 1, "the hosts are n1, n2, n3 and n4")
+		s.expect("status -group= @n1", 2, "-group is empty")
+		s.expect("transfer n1 @n1", 2, "needs -group NAME")
 
-	s.stop("n4")
-	for _, at := range []string{"@n1", "URL/n1"} {
-		s.await("status "+at, 1, "n4 needs attention", "does not answer", "1 group (far): Writes work without n4.")
-		s.expect("status -restart n2 "+at, 1, "would not work in 1 group: far")
-		s.expect("status -restart n4 "+at, 1, "not known which groups need n4")
-		s.await("status -restart n1 "+at, 0)
-	}
-	if page := s.get("n1", ""); !hasAll(page, []string{`class="degraded"`, "n4 needs attention"}) {
-		t.Errorf("n4 is dead, but the page of n1 does not say so:\n%s", page)
-	}
-	s.stop("n3")
-	s.await("status @n1", 2, "Nothing can be written in 1 of 3 groups")
-	s.expect("status -restart n1 @n1", 1)
+		s.stop("n4")
+		for _, at := range []string{"@n1", "URL/n1"} {
+			s.await("status "+at, 1, "n4 needs attention", "does not answer", "1 group (far): Writes work without n4.")
+			s.expect("status -restart n2 "+at, 1, "would not work in 1 group: far")
+			s.expect("status -restart n4 "+at, 1, "not known which groups need n4")
+			s.await("status -restart n1 "+at, 0)
+		}
+		if page := s.get("n1", ""); !hasAll(page, []string{`class="degraded"`, "n4 needs attention"}) {
+			t.Errorf("n4 is dead, but the page of n1 does not say so:\n%s", page)
+		}
+		s.stop("n3")
+		s.await("status @n1", 2, "Nothing can be written in 1 of 3 groups")
+		s.expect("status -restart n1 @n1", 1)
+	})
 }
 
 func TestRemoveHost(t *testing.T) {
 	need.Slow(t)
-	t.Parallel()
-	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree, "pair": {"n1", "n3"}})
-	s.stop("n3")
-	s.await("status @n1", 2, "3 groups", "Writes work without n3")
-	s.expect("remove n3 @n1", 2, "nothing was changed yet: n3 is a member of 4 groups")
-	s.expect("remove -yes -group= n3 @n1", 2, "-group is empty")
-	s.expect("remove -yes n2 @n1", 2, "group near: ", "n3 does not answer", "3 groups failed")
-	s.expect("remove -yes n3 URL/n1", 2, "group near: ", "the token is wrong")
-	s.expect("remove -yes -token-file ./token n3 URL/n1", 2, "group far: no host that you have named", "group pair: ", "2 groups failed")
-	s.expect("remove -yes n3 @n1", 2, "group pair: ", "1 group failed")
-	must(t, errors.Join(s.host("n1").Node("pair").Shutdown(t.Context()), s.host("n1").Remove("pair")))
-	s.await("status @n1", 0)
-	s.expect("remove -yes n4 @n1", 0, "No group has a member with the ID n4")
+	race.Synctest(t, func(t *testing.T) {
+		s := newVirtualHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree, "pair": {"n1", "n3"}})
+		s.stop("n3")
+		s.await("status @n1", 2, "3 groups", "Writes work without n3")
+		s.expect("remove n3 @n1", 2, "nothing was changed yet: n3 is a member of 4 groups")
+		s.expect("remove -yes -group= n3 @n1", 2, "-group is empty")
+		s.expect("remove -yes n2 @n1", 2, "group near: ", "n3 does not answer", "3 groups failed")
+		s.expect("remove -yes n3 URL/n1", 2, "group near: ", "the token is wrong")
+		s.expect("remove -yes -token-file ./token n3 URL/n1", 2, "group far: no host that you have named", "group pair: ", "2 groups failed")
+		s.expect("remove -yes n3 @n1", 2, "group pair: ", "1 group failed")
+		must(t, errors.Join(s.host("n1").Node("pair").Shutdown(t.Context()), s.host("n1").Remove("pair")))
+		s.await("status @n1", 0)
+		s.expect("remove -yes n4 @n1", 0, "No group has a member with the ID n4")
+	})
 }
 
 func TestDrainHost(t *testing.T) {
 	need.Slow(t)
-	t.Parallel()
-	s := newHostSite(t, map[string][]string{"a": firstThree, "b": firstThree, "far": lastThree, "alone": {"n4"}}, func(s *hostSite) {
-		s.authorize = func(r *http.Request) error {
-			if r.PathValue("group") == "alone" {
-				return errors.New("not your group")
+	race.Synctest(t, func(t *testing.T) {
+		s := newVirtualHostSite(t, map[string][]string{"a": firstThree, "b": firstThree, "far": lastThree, "alone": {"n4"}}, func(s *hostSite) {
+			s.authorize = func(r *http.Request) error {
+				if r.PathValue("group") == "alone" {
+					return errors.New("not your group")
+				}
+				return requireToken(r)
 			}
-			return requireToken(r)
+		})
+		for _, group := range []string{"a", "b", "far"} {
+			s.await("transfer -group "+group+" n2 @n2", 0)
+		}
+		s.expect("drain n2 URL/n1", 2, "the token is wrong")
+		s.expect("drain -token-file ./token n4 URL/n1", 2, `group "alone": not your group`)
+		s.expect("drain -group a n2 @n1", 2, "does not accept -group")
+		s.expect("drain -token-file ./token n2 URL/n1", 0, "n2 leads no group")
+		if n := s.host("n2").Status().Leading; n > 0 {
+			t.Errorf("n2 still leads %d groups after the drain", n)
+		}
+		s.await("status @n1", 0, "is drained", "raftctl drain -undo n2")
+		s.expect("drain -undo n2 @n1", 0, "n2 may lead again")
+		if _, output := s.raftctl("status -json @n1"); strings.Contains(output, "draining") {
+			t.Errorf("a host is still draining after -undo:\n%s", output)
+		}
+		s.expect("drain n4 @n1", 2, "no other voter has taken over the leadership of 1 group: alone")
+		for _, form := range []url.Values{nil, {"id": {"n1"}, "undo": {"n1"}}, {"host": {"n1"}}} {
+			if w := request(&HostHandler{Host: s.host("n1")}, "POST", "/raft/drain", form); w.Code != http.StatusBadRequest {
+				t.Errorf("the invalid form %v gets %d %s, want 400", form, w.Code, w.Body)
+			}
 		}
 	})
-	for _, group := range []string{"a", "b", "far"} {
-		s.await("transfer -group "+group+" n2 @n2", 0)
-	}
-	s.expect("drain n2 URL/n1", 2, "the token is wrong")
-	s.expect("drain -token-file ./token n4 URL/n1", 2, `group "alone": not your group`)
-	s.expect("drain -group a n2 @n1", 2, "does not accept -group")
-	s.expect("drain -token-file ./token n2 URL/n1", 0, "n2 leads no group")
-	if n := s.host("n2").Status().Leading; n > 0 {
-		t.Errorf("n2 still leads %d groups after the drain", n)
-	}
-	s.await("status @n1", 0, "is drained", "raftctl drain -undo n2")
-	s.expect("drain -undo n2 @n1", 0, "n2 may lead again")
-	if _, output := s.raftctl("status -json @n1"); strings.Contains(output, "draining") {
-		t.Errorf("a host is still draining after -undo:\n%s", output)
-	}
-	s.expect("drain n4 @n1", 2, "no other voter has taken over the leadership of 1 group: alone")
-	for _, form := range []url.Values{nil, {"id": {"n1"}, "undo": {"n1"}}, {"host": {"n1"}}} {
-		if w := request(&HostHandler{Host: s.host("n1")}, "POST", "/raft/drain", form); w.Code != http.StatusBadRequest {
-			t.Errorf("the invalid form %v gets %d %s, want 400", form, w.Code, w.Body)
-		}
-	}
 }
 
 func TestBackupOfHosts(t *testing.T) {
