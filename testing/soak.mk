@@ -26,6 +26,9 @@ SOAKHISTORIES := 5000
 # SOAKKILLS is the number of leaders that are killed for each counter in the tests of raftonce and raftstate.
 SOAKKILLS := 1000
 
+# SOAKROUNDS is how often each test runs while its process is paused again and again.
+SOAKROUNDS := 10
+
 # These are the numbers of histories with failing disks on each file system: for each store, and for a cluster.
 SOAKDISKS := 100
 SOAKDISKCLUSTERS := 10
@@ -59,6 +62,7 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   snapshot  a snapshot of SOAKSNAPSHOT MiB
 #   wordsize  a 32-bit and a 64-bit server, on linux/amd64
 #   load      bursts of calls and large entries; needs an idle machine
+#   stall     SOAKROUNDS of the quick suite's tests in real time, and of raftadmin's slow ones, with pauses of their process
 #   services  raftnode, raftonce, raftstate and examples/locks under faults and kills
 #   disks     small disks and failing block devices; needs root
 #   fuzz      each fuzz test for SOAKTIME, guided by coverage
@@ -66,7 +70,7 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   process   processes of examples/kv under all faults; full disks need root
 #   interop   mixed clusters with hashicorp/raft
 #   stacks    common routers, middleware, loggers, metrics sinks and interceptors; its full disk needs root
-SOAKREST := upgrades explore timing crashes snapshot wordsize load services disks fuzz groups process interop stacks
+SOAKREST := upgrades explore timing crashes snapshot wordsize load stall services disks fuzz groups process interop stacks
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))
 
@@ -135,6 +139,14 @@ soak/wordsize:
 
 soak/load:
 	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
+
+# Tests in a synctest bubble skip themselves under testing/stall. The simulator has no bubble, so the pattern leaves it out.
+# The tests mostly wait, so six packages run at a time. raftadmin, whose slow tests run many clusters, comes alone.
+soak/stall: STALLED = $(GOTEST) -timeout 100h -exec "'$$PWD/.bin/stall'" -count $(SOAKROUNDS) -skip '^Test(Sim|Explore|Scripts)'
+soak/stall:
+	go build -o .bin/stall ./testing/stall
+	failed=; RAFT_TEST_SLOW= $(STALLED) -p 6 $$(go list ./... | grep -v '/raftadmin$$') || failed=1; \
+	$(STALLED) ./raftadmin && [ -z "$$failed" ]
 
 soak/services:
 	$(call run_selected,-run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES))

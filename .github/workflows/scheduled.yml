@@ -64,6 +64,7 @@ jobs:
           - { part: snapshot, size: SOAKSNAPSHOT=5120 }
           - { part: wordsize, require: wordsize }
           - { part: load, require: load }
+          - { part: stall }
           - { part: services, size: SOAKPROCESSES=100 SOAKKILLS=500 }
           - { part: disks, root: true, require: mount disks mkfs.ext4 }
           - { part: fuzz, size: SOAKTIME=5m }

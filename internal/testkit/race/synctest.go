@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft/internal/testkit/pauses"
 )
 
 // Synctest is [synctest.Test], made safe for the race detector.
@@ -13,8 +15,11 @@ import (
 // that fire timers at the same moment corrupt that context, and the process dies with SIGSEGV. So
 // under the race detector Synctest sets GOMAXPROCS to 1 while a bubble exists. The detector still
 // finds races, since it judges by synchronization and not by timing.
+//
+// Under testing/stall, Synctest skips the test.
 func Synctest(t *testing.T, f func(*testing.T)) {
 	t.Helper()
+	pauses.SkipVirtual(t)
 	if Enabled {
 		bubbles.enter()
 		defer bubbles.leave()

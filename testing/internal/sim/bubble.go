@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/pauses"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -16,6 +17,7 @@ const hungAfter = 3 * time.Minute
 // RunBubble is like [synctest.Test], but returns an error instead of panicking or ending the
 // calling goroutine, so that the caller can still produce a report.
 func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
+	pauses.SkipVirtual(t)
 	defer time.AfterFunc(hungAfter, func() {
 		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a mutex that is never unlocked, which stops virtual time\n",
 			seed, hungAfter)

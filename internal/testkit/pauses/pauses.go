@@ -1,0 +1,34 @@
+// Package pauses leaves tests out of the runs in which testing/stall pauses their process.
+package pauses
+
+import (
+	"bytes"
+	"os"
+	"runtime/debug"
+	"strconv"
+	"testing"
+)
+
+// Variable names the environment variable in which testing/stall passes its process ID. The
+// processes that a test starts inherit it, but have another parent, and are not paused.
+const Variable = "RAFT_TEST_PAUSED_BY"
+
+func isPaused() bool { return os.Getenv(Variable) == strconv.Itoa(os.Getppid()) }
+
+// Skip skips a test if its process is being paused. It is for a test whose subject is real time.
+// Any other test that fails with pauses should run in virtual time, or wait for its condition.
+func Skip(t testing.TB, reason string) {
+	t.Helper()
+	if isPaused() {
+		t.Skip("this test does not run with pauses: " + reason)
+	}
+}
+
+// SkipVirtual is like [Skip] for a test that is about to enter virtual time. It does nothing on
+// another goroutine than the test's own, where a skip would look like a call that never returns.
+func SkipVirtual(t testing.TB) {
+	t.Helper()
+	if isPaused() && bytes.Contains(debug.Stack(), []byte("testing.tRunner(")) {
+		Skip(t, "virtual time does not notice them")
+	}
+}
