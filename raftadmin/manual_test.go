@@ -315,7 +315,8 @@ func (s *site) systemctl(verb, id string) error {
 
 // prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
 // servers, where it drops raftctl's variables, lets sudo and chown keep the user, and shortens
-// sleep. It loads the manual's functions for the servers n1 to n3.
+// sleep. It loads the manual's functions for the servers n1 to n3, and builds raftctl with the
+// tests' limit for a slow disk.
 const prelude = `
 . "$FUNCTIONS"
 unset RAFTCTL_TLS
@@ -337,6 +338,15 @@ chown() { :; }
 sudo() { "${@:3}"; }
 sh() { sed "s|/var/lib/[a-z]*|$id/myservice|" | command sh -e; }
 sleep() { command sleep 0.05; }
+go() { command go "$1" -overlay raftadmin/testdata/overlay/overlay.json "${@:2}"; }
+eventually() {
+	local output deadline=$((SECONDS + 60))
+	until output=$("$@"); do
+		[ $SECONDS -lt $deadline ] || { echo "$output"; return 1; }
+		sleep 1
+	done
+	echo "$output"
+}
 PATH=$GOBIN:$PATH
 `
 
@@ -345,6 +355,10 @@ var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
 
 // dryRun matches the commands that exit with 2 because they lack -yes.
 var dryRun = regexp.MustCompile(`(?m)^ *raftctl (restore [^-]|remove \$server ).*$`)
+
+// plainStatus matches a request for the status that is not a step of a procedure. It is repeated
+// until all is well, because a pause of the servers may cause a timeout or an election.
+var plainStatus = regexp.MustCompile(`(?m)^raftctl status \$\(addresses\)$`)
 
 // choice matches a line with which the reader chooses a server for the following blocks.
 var choice = regexp.MustCompile(`(?m)^\w+=n\d\n`)
@@ -371,6 +385,7 @@ func (s *site) run(t *testing.T, dir, block string) {
 	}
 	block = strings.ReplaceAll(block, "&&\n", ";\n") // bash -e ignores a failure before &&
 	block = dryRun.ReplaceAllString(block, "$0 && exit 1 || [ $$? = 2 ]")
+	block = plainStatus.ReplaceAllString(block, "eventually $0")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
