@@ -48,10 +48,13 @@ func namesOf[V any](names []string, kind string, values map[string]V) []string {
 	return names
 }
 
+// A global sink can't be removed, so a repeated test would find that of its first run.
+var wasInstalledAtStart = Installed()
+
 // A service may install a global sink in armon/go-metrics, in hashicorp/go-metrics, or in both.
 // Every metric reaches each installed sink.
 func TestEmitsIntoGlobalSinks(t *testing.T) {
-	if Installed() || first.unset == nil || second.unset == nil {
+	if wasInstalledAtStart || first.unset == nil || second.unset == nil {
 		t.Error("a library's default instance, which discards all metrics, is mistaken for an installed sink")
 	}
 	newer := captureHashicorp(t)
