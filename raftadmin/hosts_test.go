@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -117,31 +118,36 @@ func TestDrainHost(t *testing.T) {
 
 func TestBackupOfHosts(t *testing.T) {
 	need.Slow(t)
-	t.Parallel()
-	s := newHostSite(t, map[string][]string{"..": firstThree, "\xff/": firstThree, "far": lastThree})
-	all := []string{"..", "\xff/", "far"}
-	s.propose("n2", "kept", all...)
-	s.expect("backup ./b @n1", 2, "add -tls")
-	s.expect("backup ./refused URL/n2", 2, "the token is wrong", "3 groups failed")
-	s.expect("backup -token-file ./token ./part URL/n1", 2, "2 of 3 groups", "group far: no host that you have named")
-	s.expect("backup -token-file ./token ./part URL/n2", 2, "is not empty")
-	s.expect("backup -token-file ./token ./all URL/n1 URL/n4", 0, "3 of 3 groups done")
-	s.propose("n2", "lost", all...)
+	// raftctl backup watches for signals. The first watch starts goroutines of the runtime, which
+	// must not happen in a bubble.
+	_, stopWatching := signal.NotifyContext(t.Context(), os.Interrupt)
+	stopWatching()
+	race.Synctest(t, func(t *testing.T) {
+		s := newVirtualHostSite(t, map[string][]string{"..": firstThree, "\xff/": firstThree, "far": lastThree})
+		all := []string{"..", "\xff/", "far"}
+		s.propose("n2", "kept", all...)
+		s.expect("backup ./b @n1", 2, "add -tls")
+		s.expect("backup ./refused URL/n2", 2, "the token is wrong", "3 groups failed")
+		s.expect("backup -token-file ./token ./part URL/n1", 2, "2 of 3 groups", "group far: no host that you have named")
+		s.expect("backup -token-file ./token ./part URL/n2", 2, "is not empty")
+		s.expect("backup -token-file ./token ./all URL/n1 URL/n4", 0, "3 of 3 groups done")
+		s.propose("n2", "lost", all...)
 
-	s.expect("restore -token-file ./token ./all URL/n2", 2, "nothing was changed yet")
-	s.expect("restore -yes -token-file ./token ./refused URL/n2", 2, "has no files named *.snap")
-	s.expectState("n3", "[kept lost]", all...)
-	s.expect("restore -yes -token-file ./token ./part URL/n2", 1, "Restored 2 of 2 groups", "group far: the backup does not contain this group")
-	s.expectState("n3", "[kept]", all[:2]...)
-	s.propose("n2", "later", all[:2]...)
+		s.expect("restore -token-file ./token ./all URL/n2", 2, "nothing was changed yet")
+		s.expect("restore -yes -token-file ./token ./refused URL/n2", 2, "has no files named *.snap")
+		s.expectState("n3", "[kept lost]", all...)
+		s.expect("restore -yes -token-file ./token ./part URL/n2", 1, "Restored 2 of 2 groups", "group far: the backup does not contain this group")
+		s.expectState("n3", "[kept]", all[:2]...)
+		s.propose("n2", "later", all[:2]...)
 
-	dir := filepath.Join(s.dir, "all")
-	must(t, os.Rename(filepath.Join(dir, "%ff%2f.snap"), filepath.Join(dir, "%2e%2e.snap")))
-	s.write("all/%ff%2f.snap", []byte("no archive"))
-	s.write("all/gone.snap", nil)
-	s.expect("restore -yes -token-file ./token ./all URL/n2", 2, "Restored 1 of 4", "is a backup of the group", "is damaged", "group gone: no host")
-	s.expectState("n3", "[kept later]", all[:2]...)
-	s.expectState("n3", "[kept]", "far")
+		dir := filepath.Join(s.dir, "all")
+		must(t, os.Rename(filepath.Join(dir, "%ff%2f.snap"), filepath.Join(dir, "%2e%2e.snap")))
+		s.write("all/%ff%2f.snap", []byte("no archive"))
+		s.write("all/gone.snap", nil)
+		s.expect("restore -yes -token-file ./token ./all URL/n2", 2, "Restored 1 of 4", "is a backup of the group", "is damaged", "group gone: no host")
+		s.expectState("n3", "[kept later]", all[:2]...)
+		s.expectState("n3", "[kept]", "far")
+	})
 }
 
 // raftctl recover treats each group separately. In this test only the hosts n1 and n2 survive. n1
