@@ -316,7 +316,8 @@ func (s *site) systemctl(verb, id string) error {
 // prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
 // servers, where it drops raftctl's variables, lets sudo and chown keep the user, and shortens
 // sleep. It loads the manual's functions for the servers n1 to n3, and builds raftctl with the
-// tests' limit for a slow disk.
+// tests' limit for a slow disk. Like an operator, it repeats a call of raftctl that has timed out.
+// The port of a stopped server refuses at once, so only a pause of the servers causes that.
 const prelude = `
 . "$FUNCTIONS"
 unset RAFTCTL_TLS
@@ -339,6 +340,15 @@ sudo() { "${@:3}"; }
 sh() { sed "s|/var/lib/[a-z]*|$id/myservice|" | command sh -e; }
 sleep() { command sleep 0.05; }
 go() { command go "$1" -overlay raftadmin/testdata/overlay/overlay.json "${@:2}"; }
+raftctl() {
+	local output status deadline=$((SECONDS + 60))
+	while
+		output=$(command raftctl "$@" 2>&1) && status=0 || status=$?
+		[[ $status != 0 && $output =~ ': timed out'|'transfer timeout' && $SECONDS -lt $deadline ]]
+	do sleep 1; done
+	echo "$output"
+	return $status
+}
 eventually() {
 	local output deadline=$((SECONDS + 60))
 	until output=$("$@"); do
@@ -357,7 +367,7 @@ var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
 var dryRun = regexp.MustCompile(`(?m)^ *raftctl (restore [^-]|remove \$server ).*$`)
 
 // plainStatus matches a request for the status that is not a step of a procedure. It is repeated
-// until all is well, because a pause of the servers may cause a timeout or an election.
+// until all is well, because a pause of the servers may cause an election.
 var plainStatus = regexp.MustCompile(`(?m)^raftctl status \$\(addresses\)$`)
 
 // choice matches a line with which the reader chooses a server for the following blocks.
