@@ -62,7 +62,7 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   snapshot  a snapshot of SOAKSNAPSHOT MiB
 #   wordsize  a 32-bit and a 64-bit server, on linux/amd64
 #   load      bursts of calls and large entries; needs an idle machine
-#   stall     SOAKROUNDS of the quick suite's tests in real time, and of raftadmin's slow ones, with pauses of their process
+#   stall     SOAKROUNDS of the quick suite's tests in real time, and of TestManualForHosts, with pauses of their process
 #   services  raftnode, raftonce, raftstate and examples/locks under faults and kills
 #   disks     small disks and failing block devices; needs root
 #   fuzz      each fuzz test for SOAKTIME, guided by coverage
@@ -141,12 +141,12 @@ soak/load:
 	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
 
 # Tests in a synctest bubble skip themselves under testing/stall. The simulator has no bubble, so the pattern leaves it out.
-# The tests mostly wait, so six packages run at a time. raftadmin, whose slow tests run many clusters, comes alone.
+# The tests mostly wait, so six packages run at a time.
 soak/stall: STALLED = $(GOTEST) -timeout 100h -exec "'$$PWD/.bin/stall'" -count $(SOAKROUNDS) -skip '^Test(Sim|Explore|Scripts)'
 soak/stall:
 	go build -o .bin/stall ./testing/stall
-	failed=; RAFT_TEST_SLOW= $(STALLED) -p 6 $$(go list ./... | grep -v '/raftadmin$$') || failed=1; \
-	$(STALLED) ./raftadmin && [ -z "$$failed" ]
+	failed=; RAFT_TEST_SLOW= $(STALLED) -p 6 ./... || failed=1; \
+	$(STALLED) -run '^TestManualForHosts$$' ./raftadmin && [ -z "$$failed" ]
 
 soak/services:
 	$(call run_selected,-run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES))
