@@ -53,7 +53,7 @@ func TestLeaderCountsNoSkippedIndexes(t *testing.T) {
 	t.Parallel()
 	s := newClusterSite(t, 3, unchanged)
 	leader, follower := leaderOf(t, s.nodes), s.follower()
-	s.expect("backup ./b @"+leader, 0)
+	s.await("backup ./b @"+leader, 0)
 	stop(t, s.nodes[follower])
 	s.expect("restore -yes ./b @"+leader, 0)
 	for _, m := range s.nodes[leader].Status().Members {
