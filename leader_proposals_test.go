@@ -538,6 +538,20 @@ func TestAwaitedEntries(t *testing.T) {
 
 var errPending = errors.New("pending")
 
+// A follower takes a read index only from the server that it has asked (R26).
+func TestWhoseReadIndexAFollowerTakes(t *testing.T) {
+	r := staged(t, "cluster 3").node("n2").raft
+	call := &forwardCall{to: Server{ID: "n1", Address: addrOf("n1")}, round: new(readRound)}
+	for from, want := range map[string]bool{"n1": true, "n3": false, "stranger": false} {
+		resp := &ForwardResponse{RPCHeader: RPCHeader{ID: []byte(from)}}
+		resp.setIndex(2)
+		e := r.forwardAnswered(call, resp, nil)
+		if _, got := e.readIndex(); got != want {
+			t.Errorf("the answer of %s counts: %v, want %v", from, got, want)
+		}
+	}
+}
+
 // A leader accepts a forwarded command only from a member, and only for its own term (R22).
 func TestWhoseCommandsALeaderTakes(t *testing.T) {
 	s := newStage(t)
