@@ -1,0 +1,585 @@
+package raft
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// This file tests snapshots that the FSM refuses or has not restored yet, in a
+// running node and at its next start.
+
+// durableFSM keeps its state across crashes, as Config.NoSnapshotRestoreOnStart requires. It
+// applies no entry twice, and a refused snapshot leaves it unchanged.
+type durableFSM struct {
+	journal
+	last    uint64
+	refuses int // number of snapshots that the FSM will refuse
+}
+
+func (f *durableFSM) Apply(e *Log) any {
+	if e.Index <= f.last {
+		return nil
+	}
+	f.last = e.Index
+	return f.journal.Apply(e)
+}
+
+func (f *durableFSM) Restore(rc io.ReadCloser) error {
+	if f.refuses > 0 {
+		f.refuses--
+		return errors.New("refused")
+	}
+	f.last = 0 // All entries from now on are newer than the snapshot.
+	return f.journal.Restore(rc)
+}
+
+// A snapshot that the FSM has refused may remain the newest one in the store. When the node
+// restarts, it never assumes that the FSM has restored this snapshot, whatever has happened since
+// the refusal.
+func TestRefusedSnapshotIsNotTakenForRestored(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		refuses int
+		between func(s *stage, n3 *simNode)
+	}{
+		{"a start in between", 1, func(s *stage, n3 *simNode) {
+			n3.crash()
+			must(t, n3.start())
+			s.run(nil)
+		}},
+		{"a crash before a newer one is visible", 1, func(s *stage, n3 *simNode) {
+			s.node("n1").apply("y")
+			s.run(nil)
+			s.node("n1").snapshot()
+			s.run(nil)
+			s.do([]string{"fail", "n3", "close", "crash", "1"})
+			s.do([]string{"wait", "5s", "n1"})
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newStage(t)
+			fsm := &durableFSM{}
+			s.newFSM = func(n *simNode) FSM {
+				if n.id == "n3" {
+					return fsm
+				}
+				return n.fsm
+			}
+			conf := s.conf
+			s.conf = func(id ServerID) *Config {
+				c := conf(id)
+				c.NoSnapshotRestoreOnStart = id == "n3"
+				return c
+			}
+			s.do([]string{"option", "trailing=1"})
+			s.do([]string{"cluster", "3"})
+			s.do([]string{"lead", "n1"})
+			n1, n3 := s.node("n1"), s.node("n3")
+			n3.snapshot() // The log of n3 is based on this snapshot.
+			s.run(nil)
+			s.do([]string{"cut", "n3"})
+			for i := range 4 {
+				n1.apply(fmt.Sprint("x", i))
+				s.run(nil)
+			}
+			n1.snapshot()
+			s.run(nil)
+			fsm.refuses = tt.refuses
+			s.do([]string{"heal"})
+			for len(n3.disk.snaps) < 2 {
+				s.do([]string{"wait", "50ms", "n1"})
+			}
+			tt.between(s, n3)
+			if n3.raft != nil {
+				n3.crash()
+			}
+			must(t, n3.start())
+			s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
+			s.do([]string{"wait", "1s", "n2"})
+			if want := n1.fsm.cmds; n3.raft.appliedIndex() != n1.raft.appliedIndex() || !slices.Equal(fsm.cmds, want) {
+				t.Errorf("n3 has applied %d of %d, and has %q instead of %q", n3.raft.appliedIndex(), n1.raft.appliedIndex(), fsm.cmds, want)
+			}
+		})
+	}
+}
+
+// spoiltFSM is an FSM whose state is garbage after it has refused a snapshot.
+type spoiltFSM struct {
+	journal
+	refuses int
+}
+
+func (f *spoiltFSM) Restore(rc io.ReadCloser) error {
+	if f.refuses > 0 {
+		f.refuses--
+		f.cmds = []string{"spoilt"}
+		return errors.New("refused")
+	}
+	return f.journal.Restore(rc)
+}
+
+// behind returns a cluster in which n3 lacks entries that the leader n1 has only in a snapshot. If
+// own is set, n3 has an older snapshot of its own.
+func behind(t *testing.T, fsm FSM, own bool) (s *stage, n3 *simNode) {
+	s = newStage(t)
+	s.newFSM = func(n *simNode) FSM {
+		if n.id == "n3" {
+			return fsm
+		}
+		return n.fsm
+	}
+	s.do([]string{"cluster", "3"})
+	s.do([]string{"lead", "n1"})
+	n1, n3 := s.node("n1"), s.node("n3")
+	n1.apply("a")
+	s.run(nil)
+	s.do([]string{"wait", "50ms", "n1"})
+	if own {
+		n3.snapshot()
+		s.run(nil)
+	}
+	s.do([]string{"cut", "n3"})
+	for i := range 4 {
+		n1.apply(fmt.Sprint("x", i))
+		s.run(nil)
+	}
+	n1.snapshot()
+	s.run(nil)
+	s.do([]string{"heal"})
+	return s, n3
+}
+
+// The FSM refuses a snapshot at startup, and there is no older one. Nothing from the failed restore
+// stays in the FSM, and the node replays the log from the beginning.
+func TestFirstSnapshotRefusedAtStart(t *testing.T) {
+	fsm := &spoiltFSM{}
+	s, n3 := behind(t, fsm, false)
+	n3.holdFSM = true
+	for len(n3.disk.snaps) == 0 {
+		s.do([]string{"wait", "50ms", "n1"})
+	}
+	n3.crash()
+	fsm.cmds, fsm.refuses = nil, 1 // The FSM is in memory, so the crash has erased it.
+	must(t, n3.start())
+	s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
+	s.do([]string{"wait", "1s", "n2"})
+	if want := s.node("n2").fsm.cmds; !slices.Equal(fsm.cmds, want) {
+		t.Errorf("n3 has %q instead of %q", fsm.cmds, want)
+	}
+}
+
+// A store may delete the snapshot that the log is based on to make room for snapshots that the FSM
+// then refuses. The server refuses to start after that. If it started, it would forget acknowledged
+// entries, and could vote for a candidate that lacks them.
+func TestNoStartWithoutBase(t *testing.T) {
+	fsm := &spoiltFSM{}
+	s, n3 := behind(t, fsm, true)
+	own := n3.disk.snaps[0]
+	fsm.refuses = 100
+	for n3.disk.snaps[0] == own {
+		s.do([]string{"wait", "50ms", "n1"})
+	}
+	n3.crash()
+	if err := n3.start(); !errors.Is(err, errNoUsableSnapshot) {
+		t.Errorf("the start returned %v, want errNoUsableSnapshot", err)
+	}
+	fsm.refuses = 0
+	must(t, n3.start())
+	if n3.raft.appliedIndex() != 7 {
+		t.Errorf("applied %d, want 7", n3.raft.appliedIndex())
+	}
+}
+
+// copyless is an FSM that cannot take snapshots, so its state cannot be saved before a restore.
+type copyless struct{ *spoiltFSM }
+
+func (copyless) Snapshot() (FSMSnapshot, error) { return nil, errors.New("no snapshot") }
+
+// A follower's FSM refuses a snapshot and loses its state in the process. If the follower has no
+// other snapshot, it retries the refused one. Waiting for a new snapshot would not help: the
+// follower's log is complete, so the next leader would send none.
+func TestRefusedSnapshotIsTriedAgain(t *testing.T) {
+	for name, ownSnapshot := range map[string]bool{"the store no longer has its own": true, "there was none": false} {
+		t.Run(name, func(t *testing.T) {
+			fsm := &spoiltFSM{}
+			s, n3 := behind(t, copyless{fsm}, false)
+			if ownSnapshot {
+				s, n3 = behind(t, fsm, true)
+			}
+			before := slices.Clone(n3.disk.snaps)
+			for fsm.refuses = 100; len(n3.disk.snaps) == 0 || len(before) > 0 && n3.disk.snaps[0] == before[0]; {
+				s.do([]string{"wait", "50ms", "n1"})
+			}
+			s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
+			fsm.refuses = 2
+			if ownSnapshot { // n3 must recover from its own store, without any leader.
+				s.do([]string{"cut", "n3"})
+				for range 6 * restoreRetry / time.Second {
+					s.do([]string{"wait", "1s", "n3"})
+				}
+				if n3.raft.fsmWork.isStateUnknown() {
+					t.Error("n3 has not tried the refused snapshot again")
+				}
+				s.do([]string{"heal"})
+			}
+			for range 6 * restoreRetry / (50 * time.Millisecond) {
+				s.do([]string{"wait", "50ms", "n2"})
+				s.do([]string{"tick", "n3"})
+			}
+			if want := s.node("n2").fsm.cmds; !slices.Equal(fsm.cmds, want) {
+				t.Errorf("n3 has %q instead of %q", fsm.cmds, want)
+			}
+		})
+	}
+}
+
+// Some FSMs keep their state in a file, and a restore replaces that file with the received
+// snapshot. A node with such an FSM starts correctly after a crash right after a restore. The only
+// snapshot that the store lists is then the FSM's own state file. The node cannot restore that
+// snapshot, and does not need to.
+func TestRestoredStateIsListed(t *testing.T) {
+	fsm := &durableFSM{}
+	s, n3 := behind(t, fsm, true)
+	conf := s.conf
+	s.conf = func(id ServerID) *Config {
+		c := conf(id)
+		c.NoSnapshotRestoreOnStart = true
+		return c
+	}
+	n3.holdFSM = true
+	for len(n3.disk.snaps) < 2 {
+		s.do([]string{"wait", "50ms", "n1"})
+	}
+	s.do([]string{"fail", "n3", "set", "crash", "1"})
+	n3.release()
+	s.run(nil)
+	if n3.raft != nil || len(fsm.cmds) != 5 {
+		t.Fatalf("no crash after the restore; the FSM has %q", fsm.cmds)
+	}
+	state := n3.disk.snaps[1].meta
+	state.ID = "state"
+	n3.disk.state = func() *SnapshotMeta { return &state }
+	must(t, n3.start())
+	if n3.raft.appliedIndex() != state.Index {
+		t.Errorf("applied %d, want %d", n3.raft.appliedIndex(), state.Index)
+	}
+}
+
+// If an FSM refuses a snapshot and the rollback fails too, the FSM's state is garbage. If the FSM
+// then refuses another snapshot, the node must not roll back to a saved copy of that garbage.
+func TestSpoiltStateIsNotPutBack(t *testing.T) {
+	fsm := &spoiltFSM{}
+	s, n3 := behind(t, fsm, false)
+	for _, refuses := range []int{2, 1} {
+		for fsm.refuses = refuses; fsm.refuses > 0; {
+			s.do([]string{"wait", "50ms", "n1"})
+		}
+	}
+	s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
+	s.do([]string{"wait", "1s", "n2"})
+	if n3.raft.appliedIndex() > 3 && fsm.cmds[0] == "spoilt" {
+		t.Errorf("n3 has applied %d, and has %q", n3.raft.appliedIndex(), fsm.cmds)
+	}
+}
+
+// A store that retains only one snapshot keeps the old one until the FSM has accepted the new one.
+func TestRevocableSinkKeepsTheOldSnapshot(t *testing.T) {
+	for name, s := range map[string]SnapshotStore{"file": openSnapshots(t, t.TempDir(), 1), "memory": NewInmemSnapshotStore()} {
+		t.Run(name, func(t *testing.T) {
+			if _, err := putSnapshot(s, 5); err != nil {
+				t.Fatal(err)
+			}
+			for _, tt := range []struct {
+				index uint64
+				good  bool
+				want  string
+			}{
+				{9, false, "[9 5] [5]"},
+				{7, true, "[7 5] [7]"},
+				{8, false, "[8 7] [7]"},
+			} {
+				sink, err := s.Create(1, tt.index, 1, oneVoter, 1, addrTransport{})
+				must(t, err)
+				_, err = sink.Write(snapshotContent(tt.index))
+				must(t, err)
+				must(t, closeRevocably(sink))
+				during := indexes(t, s)
+				must(t, checkSnapshots(s, tt.index))
+				must(t, sink.Close()) // Close has no further effect after closeRevocably.
+				must(t, sink.(revocableSink).keepOrRevoke(tt.good))
+				if got := during + " " + indexes(t, s); got != tt.want {
+					t.Errorf("snapshot %d, good=%v: %s, want %s", tt.index, tt.good, got, tt.want)
+				}
+			}
+			if f, ok := s.(*FileSnapshotStore); ok && len(names(t, f.files.Dir)) != 1 {
+				t.Errorf("left behind: %v", names(t, f.files.Dir))
+			}
+		})
+	}
+}
+
+// invertingSink stands for a user's sink that embeds FileSnapshotSink to compress or encrypt the
+// data.
+type invertingSink struct {
+	*FileSnapshotSink
+	closed bool
+}
+
+func (s *invertingSink) Write(p []byte) (int, error) {
+	inverted := bytes.Clone(p)
+	for i := range inverted {
+		inverted[i] ^= 0xff
+	}
+	return s.FileSnapshotSink.Write(inverted)
+}
+
+func (s *invertingSink) Close() error {
+	s.closed = true
+	return s.FileSnapshotSink.Close()
+}
+
+// If a user's sink embeds FileSnapshotSink, the library calls the user's Write and Close, and not
+// the inherited methods that would bypass them.
+func TestSinkThatEmbedsOne(t *testing.T) {
+	store := openSnapshots(t, t.TempDir(), 1)
+	inner, err := store.Create(1, 5, 1, oneVoter, 1, addrTransport{})
+	must(t, err)
+	sink := &invertingSink{FileSnapshotSink: inner.(*FileSnapshotSink)}
+	for _, write := range []func(SnapshotSink, io.Reader) (int64, error){
+		copyState, // A node receives and restores snapshots this way.
+		// FSMs persist snapshots this way.
+		func(sink SnapshotSink, r io.Reader) (int64, error) { return io.Copy(sink, r) },
+	} {
+		_, err := write(sink, struct{ io.Reader }{strings.NewReader("ab")})
+		must(t, err)
+	}
+	must(t, closeRevocably(sink))
+	_, rc, err := store.Open(sink.ID())
+	must(t, err)
+	got, err := io.ReadAll(rc)
+	must(t, errors.Join(err, rc.Close()))
+	if want := "\x9e\x9d\x9e\x9d"; string(got) != want || !sink.closed {
+		t.Errorf("the snapshot has %q, want %q; Close was called: %v", got, want, sink.closed)
+	}
+}
+
+func indexes(t *testing.T, s SnapshotStore) string {
+	list, err := s.List()
+	must(t, err)
+	var is []uint64
+	for _, meta := range list {
+		is = append(is, meta.Index)
+	}
+	return fmt.Sprint(is)
+}
+
+// The snapshot that the log is based on survives any number of refused snapshots, and a restart.
+func TestRefusedSnapshotsLeaveTheBase(t *testing.T) {
+	fsm := &spoiltFSM{}
+	s, n3 := behind(t, fsm, true)
+	n3.disk.hasRevocableSinks = true
+	fsm.refuses = 4
+	for rounds := 0; fsm.refuses > 0; rounds++ {
+		if rounds == 1000 {
+			t.Fatal("n3 has stopped trying to restore a snapshot")
+		}
+		s.do([]string{"wait", "50ms", "n1"})
+		if fsm.refuses == 1 {
+			// Keep the leader from sending another snapshot, which the FSM would accept.
+			s.do([]string{"cut", "n3"})
+		}
+	}
+	n3.crash()
+	must(t, n3.start())
+	s.do([]string{"heal"})
+	s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
+	s.do([]string{"wait", "1s", "n2"})
+	if want := s.node("n2").fsm.cmds; !slices.Equal(fsm.cmds, want) {
+		t.Errorf("n3 has %q instead of %q", fsm.cmds, want)
+	}
+}
+
+// A node takes several snapshots of an unchanged state, and the store removes the older ones. The
+// snapshot that the node records as the base of its log must still exist.
+func TestBaseOfTheSameState(t *testing.T) {
+	s := newStage(t)
+	for _, command := range []string{"cluster 1", "lead n1", "apply n1 x", "run", "snapshot n1", "run", "snapshot n1", "run", "snapshot n1", "run"} {
+		s.do(strings.Fields(command))
+	}
+	n := s.node("n1")
+	if _, _, err := n.disk.Open(n.raft.base.id); err != nil {
+		t.Errorf("the log is based on the snapshot %q, which cannot be opened: %v", n.raft.base.id, err)
+	}
+}
+
+// complaining is a store whose sinks store the snapshot and then return an error from Close.
+type complaining struct {
+	SnapshotStore
+	err error
+}
+
+func (c complaining) Create(version SnapshotVersion, index, term uint64, configuration Configuration, configurationIndex uint64, trans Transport) (SnapshotSink, error) {
+	sink, err := c.SnapshotStore.Create(version, index, term, configuration, configurationIndex, trans)
+	return complainingSink{sink, c.err}, err
+}
+
+type complainingSink struct {
+	SnapshotSink
+	err error
+}
+
+func (s complainingSink) Close() error { return errors.Join(s.SnapshotSink.Close(), s.err) }
+
+// If the snapshot store reports an error but has stored the snapshot anyway, Raft.Restore goes
+// ahead. If the restore were abandoned, the next start would find that snapshot and mistake it for
+// the result of applying the log up to its index.
+func TestRestoreWithAnErrorOfTheStore(t *testing.T) {
+	conf := DefaultConfig()
+	conf.LocalID, conf.LogOutput = "n1", io.Discard
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 20*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond
+	store, snaps := NewInmemStore(), complaining{NewInmemSnapshotStore(), errInjected}
+	addr, _ := NewInmemTransport("")
+	start := func() (*Raft, *journal) {
+		_, trans := NewInmemTransport(addr)
+		fsm := new(journal)
+		r, err := NewRaft(conf, fsm, store, store, snaps, trans)
+		must(t, err)
+		<-r.LeaderCh()
+		must(t, r.Barrier(0).Error())
+		return r, fsm
+	}
+	_, trans := NewInmemTransport(addr)
+	must(t, BootstrapCluster(conf, store, store, snaps, trans, Configuration{Servers: []Server{{ID: "n1", Address: addr}}}))
+	r, _ := start()
+	must(t, r.Restore(&SnapshotMeta{Version: 1, Size: 1}, strings.NewReader("a"), 0))
+	must(t, r.Apply([]byte("b"), 0).Error())
+	must(t, r.Shutdown().Error())
+	r, fsm := start()
+	must(t, r.Shutdown().Error())
+	if !slices.Equal(fsm.cmds, []string{"a", "b"}) {
+		t.Errorf("after a restart the FSM has %q", fsm.cmds)
+	}
+}
+
+// If closing a received snapshot fails with an I/O error, the server stops and keeps its log. The
+// snapshot may be listed now but gone after a reboot, so the log must not depend on it.
+func TestInstallWithABrokenDisk(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "3"})
+	s.do([]string{"lead", "n1"})
+	s.node("n1").apply("a")
+	s.run(nil)
+	n3 := s.node("n3")
+	n3.raft.snaps = complaining{n3.disk, syscall.EIO}
+	s.do([]string{"deliver", "n1", "n3", "snapshot", "term=2", "last=9@2", "a,b"})
+	s.run(nil)
+	if n3.raft != nil || n3.disk.entry(1) == nil {
+		t.Errorf("n3 still runs: %t, and its log begins with %v", n3.raft != nil, n3.disk.entry(1))
+	}
+}
+
+// An FSM that has failed to restore a snapshot gets no entries, although they are committed.
+func TestBrokenFSMGetsNoEntries(t *testing.T) {
+	s := staged(t, "cluster 3")
+	n3 := s.node("n3")
+	n3.raft.fsmWork.setBroken(errInjected)
+	for _, cmd := range []string{"a", "b"} {
+		s.node("n1").apply(cmd)
+		s.run(nil)
+	}
+	if n3.raft.commit < 3 || len(n3.fsm.cmds) > 0 {
+		t.Errorf("n3 has committed %d entries, and has applied %q", n3.raft.commit, n3.fsm.cmds)
+	}
+}
+
+func TestRecordItemLines(t *testing.T) {
+	at := entryID{7, 2}
+	meta := &SnapshotMeta{ID: "a b", Index: 7, Term: 2, Size: 30}
+	for line, want := range map[string]recordItem{
+		"2-7-99":            {snapshot: "2-7-99"},
+		"refused":           {snapshot: "refused"},
+		"future 7@2 x":      {snapshot: "future 7@2 x"},
+		"closing 7@2":       closingItem(at),
+		"refused a b":       refusedItem("a b"),
+		"refused refused a": refusedItem("refused a"),
+		"listed 7@2 a b":    renamableItem(at, "a b"),
+		"failed 7@2 ":       failedByIDItem(at, ""),
+		"partial 7@2 any":   failedAtEntryItem(at),
+		"whole 7@2 30":      exemptBySizeItem(meta),
+		"whole 7@2 30 a b":  exemptByIDItem(meta),
+		"whole 7@2 30 ":     {kind: kindExemptByID, entry: at, size: 30},
+		"whole 7@2 big":     {kind: kindExemptBySize, entry: at, raw: "whole 7@2 big"},
+		"partial 7@2 30":    {kind: kindFailedAtEntry, entry: at, raw: "partial 7@2 30"},
+		"listed 07@2 a":     {kind: kindRenamable, entry: at, raw: "listed 07@2 a", lacksEntry: true},
+		"closing time":      {kind: kindClosing, raw: "closing time", lacksEntry: true},
+	} {
+		if got := parseRecordItem(line); got != want || want.String() != line {
+			t.Errorf("%q is parsed as %#v, want %#v, which is printed as %q", line, got, want, want)
+		}
+	}
+}
+
+// Every line survives parsing and printing, and so does every item, whatever its snapshot's ID.
+func FuzzRecordItem(f *testing.F) {
+	for _, text := range []string{"", " ", "a b", "refused a", "closing 1@1", "whole 1@1 +3", "failed 1@", "listed 1@1"} {
+		f.Add(text, uint64(7), uint64(2), int64(-1))
+	}
+	f.Fuzz(func(t *testing.T, text string, index, term uint64, size int64) {
+		if got := parseRecordItem(text).String(); got != text {
+			t.Errorf("the line %q is stored again as %q", text, got)
+		}
+		meta, at := &SnapshotMeta{ID: text, Index: index, Term: term, Size: size}, entryID{index, term}
+		for _, item := range append(refusalItems(meta), closingItem(at), failedByIDItem(at, text), failedAtEntryItem(at), exemptByIDItem(meta), exemptBySizeItem(meta)) {
+			if got := parseRecordItem(item.String()); got != item {
+				t.Errorf("%#v is loaded as %#v", item, got)
+			}
+		}
+	})
+}
+
+func TestRecordKeepsUnknownLinesInOrder(t *testing.T) {
+	const stored = "base\nfuture 2\na\nlisted x\nrefused a\nfuture 1\nmarks 1@1 0@0 0@0 0@0 0"
+	store := NewInmemStore()
+	must(t, store.Set(keyUnrestored, []byte(stored)))
+	editSnapshotRecord(store, func(items recordItems) recordItems {
+		return items.replacing(unrestoredItem("a"), closingItem(entryID{7, 2}))
+	})
+	const want = "base\nfuture 2\nlisted x\nfuture 1\nclosing 7@2\nmarks 1@1 0@0 0@0 0@0 0"
+	if got, err := store.Get(keyUnrestored); err != nil || string(got) != want {
+		t.Errorf("the record is %q (%v), want %q", got, err, want)
+	}
+}
+
+// unlistingJournal is an FSM and a store that, like Vault's, does not list a received snapshot.
+type unlistingJournal struct {
+	*journal
+	*simDisk
+}
+
+func (unlistingJournal) List() ([]*SnapshotMeta, error) { return nil, nil }
+
+// A start would take the restored state, which such a store lists, for the sink that was being closed.
+func TestUnlistedSnapshotIsRestoredOnlyOnceItIsRecorded(t *testing.T) {
+	s := newStage(t)
+	s.newFSM = func(n *simNode) FSM { return unlistingJournal{n.fsm, n.disk} }
+	n := s.perform("cluster 3").node("n2")
+	n.disk.fail = func(op string) error {
+		if op == "set" && len(n.disk.snaps) > 0 {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	s.perform("deliver n1 n2 snapshot term=2 last=3@2 a", "run")
+	if len(n.disk.snaps) != 1 || len(n.fsm.cmds) > 0 {
+		t.Errorf("the store has %d snapshots, and the FSM has %q", len(n.disk.snaps), n.fsm.cmds)
+	}
+	n.disk.fail = nil
+	s.expect("refused "+n.disk.snaps[0].meta.ID, "wait 5s n2")
+}
