@@ -213,7 +213,6 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.writer.whenStableStoreSynced(func(err error) {
 		defer n.passToRestore(e.snapshot, e.unlisted) // after e.done, which queues the restore
 		if err != nil && e.unlisted != nil {
-			n.base.recordRefused(e.snapshot) // the node goes on without it, even if the store lists it later
 			e.done(e.snapshot, err)
 			return
 		}

@@ -583,3 +583,18 @@ func TestUnlistedSnapshotIsRestoredOnlyOnceItIsRecorded(t *testing.T) {
 	n.disk.fail = nil
 	s.expect("refused "+n.disk.snaps[0].meta.ID, "wait 5s n2")
 }
+
+// The first snapshot waits for the FSM until a second one takes its place, which the FSM refuses. A
+// start must not put the first in place of the entries that the server has accepted since.
+func TestSupersededSnapshotDoesNotReturn(t *testing.T) {
+	s := newStage(t)
+	s.newFSM = func(*simNode) FSM { return &durableFSM{refuses: 1} }
+	n := s.perform("cluster 3").node("n2")
+	n.holdFSM = true
+	s.perform("deliver n1 n2 append term=2 prev=1@1 2@2 commit=2",
+		"deliver n1 n2 snapshot term=2 last=9@2 first", "deliver n1 n2 snapshot term=2 last=12@2 second")
+	n.release()
+	s.expect("last=3@3 durable=3", "run", "deliver n3 n2 append term=3 prev=2@2 3@3 commit=2", "status n2")
+	s.newFSM = nil
+	s.expect("last=3@3", "crash n2", "start n2", "status n2")
+}
