@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -109,21 +110,18 @@ type unfinishedSnapshots struct {
 	failed recordItems
 }
 
-// load takes the failures of earlier runs from the record, as far as their snapshots are still
-// listed.
-func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta) {
+// load takes the recorded failures of earlier runs, as far as their snapshots are still listed.
+func (u *unfinishedSnapshots) load(recorded recordItems, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.failed = record.items.aboutPersistOf(listed)
+	u.failed = recorded.aboutPersistOf(listed)
 }
 
 // save writes the failures of Persist to the StableStore, in place of those that are recorded
 // there. The server must not be running.
 func (u *unfinishedSnapshots) save(stable StableStore) {
 	if failures := u.failureItems(); failures != nil {
-		editSnapshotRecord(stable, func(items recordItems) recordItems {
-			return append(items.without(recordItem.isAboutPersist), failures...)
-		})
+		editSnapshotRecord(stable, func(recordItems) recordItems { return failures })
 	}
 }
 
@@ -144,12 +142,12 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withCurrentIfNoneComplete adds the snapshot that the log continues, whose ID is base, to a list
-// without a complete snapshot, provided that it is complete and still opens. A store may list only
-// its newest snapshot, which then hides that one. An empty list stays empty, since nothing can be
-// hiding it.
-func (u *unfinishedSnapshots) withCurrentIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
-	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
+// withBaseIfHidden adds the snapshot that the log continues, whose ID is base, to a list in which no
+// snapshot is both complete and of use, provided that the base is complete and still opens. A store
+// may list only its newest snapshot, which then hides that one. An empty list stays empty, since
+// nothing can be hiding it.
+func (u *unfinishedSnapshots) withBaseIfHidden(listed []*SnapshotMeta, base string, isOfUse func(*SnapshotMeta) bool) []*SnapshotMeta {
+	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || slices.ContainsFunc(u.filterComplete(listed), isOfUse) {
 		return listed
 	}
 	if meta, err := u.readMeta(base); err == nil && !u.has(meta) {
@@ -215,23 +213,6 @@ func (u *unfinishedSnapshots) forgetFailure(lastEntry entryID, snapshot string) 
 	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(lastEntry, snapshot) })
 }
 
-// withoutRedundant returns a store's list of snapshots, newest first, without the unfinished ones
-// that a start can do without: the log has all entries from the previous complete snapshot, or from
-// the first entry, up to their end.
-func (u *unfinishedSnapshots) withoutRedundant(listed []*SnapshotMeta, logs LogStore) (kept []*SnapshotMeta) {
-	var previous uint64
-	for _, meta := range slices.Backward(listed) {
-		if !u.has(meta) {
-			previous = meta.Index
-		} else if meta.Index == previous || logCovers(logs, previous, meta.Index) {
-			continue
-		}
-		kept = append(kept, meta)
-	}
-	slices.Reverse(kept)
-	return kept
-}
-
 // removeFlagged deletes the snapshots that a crash has left flagged; no Persist may be running. The
 // snapshot whose ID is base stays, because the node has started from it for lack of another, and
 // the log continues it. The store logs its failures.
@@ -282,7 +263,7 @@ func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping 
 		return s
 	}
 	s.hasAllWithSameEnd = true // s.complete will have every complete snapshot that ends at newEnd
-	for _, meta := range u.filterComplete(u.withCurrentIfNoneComplete(listed, base)) {
+	for _, meta := range u.filterComplete(u.withBaseIfHidden(listed, base, func(*SnapshotMeta) bool { return true })) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}
@@ -482,7 +463,10 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 // lastEntryOf returns the index and term of a snapshot's last entry.
 func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editSnapshotRecord applies edit to the items of the snapshotRecord of a stopped server.
+// lastEntryOrZero is lastEntryOf for a snapshot that may be nil.
+func lastEntryOrZero(meta *SnapshotMeta) entryID { return lastEntryOf(cmp.Or(meta, new(SnapshotMeta))) }
+
+// editSnapshotRecord applies edit to the failures of Persist in the snapshotRecord of a stopped server.
 //
 // Errors are ignored, since a StableStore may accept only the keys of hashicorp/raft, and must work
 // without the record. If an edit is lost, the next start goes by the old items. It may then take an
@@ -508,12 +492,4 @@ func (u *unfinishedSnapshots) readMeta(snapshot string) (*SnapshotMeta, error) {
 func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
 	_, err := u.readMeta(snapshot)
 	return err == nil
-}
-
-// logCovers reports whether a log begins right after the index from or earlier, and goes on to the
-// index to.
-func logCovers(logs LogStore, from, to uint64) bool {
-	first, firstErr := logs.FirstIndex()
-	last, lastErr := logs.LastIndex()
-	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }

@@ -3,9 +3,9 @@ package raft
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/hashicorp/raft/internal/node/calls"
+	"github.com/hashicorp/raft/internal/storage/logbase"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
@@ -131,6 +131,10 @@ type historyRecord struct {
 	noDataSnapshot entryID
 }
 
+func (m historyRecord) replacement() logbase.Replacement {
+	return logbase.Replacement{Replaced: m.replacedSnapshot.entry(), Replacing: m.replacingSnapshot.entry(), CopyTerm: m.unfinishedCopyTerm}
+}
+
 func (g *historyGuard) setPersistent(m historyRecord) {
 	if m != g.persistent {
 		g.persistent = m
@@ -153,7 +157,7 @@ func (g *historyGuard) load(isJoined bool, stored uint64) {
 		g.commitment.raiseByItself(d.index)
 		g.snapshotMayBeUncommitted, g.dispute = false, &disputeError{d}
 	}
-	if !g.keepsUnknownState() {
+	if !keepsUnknownState(g.env.conf(), g.env.fsm.fsm) {
 		g.recordAbandoned(0)
 	}
 	g.abandonStateIfDue()
@@ -495,18 +499,12 @@ var errAbandonedState = errors.New("this server's FSM may have applied entries t
 // noteTruncation must be called before the given entry replaces the end of the log (rule 8).
 func (g *historyGuard) noteTruncation(by entryID) {
 	last := g.log.last
-	mayHaveApplied := g.keepsUnknownState() && !g.hasRestored && g.log.hasCommands && by.index <= g.lastIndexAtStart
+	mayHaveApplied := keepsUnknownState(g.env.conf(), g.env.fsm.fsm) && !g.hasRestored && g.log.hasCommands && by.index <= g.lastIndexAtStart
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.term && by.term < last.term+recoveryTermJump
 	if mayHaveApplied && !wasUncommitted && g.isRecoveredSince(last) {
 		g.recordAbandoned(by.index)
 	}
-}
-
-// keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
-// entries that state has.
-func (g *historyGuard) keepsUnknownState() bool {
-	return g.env.conf().NoSnapshotRestoreOnStart && g.env.fsm.durable == nil
 }
 
 func (g *historyGuard) recordAbandoned(from uint64) {
@@ -769,58 +767,6 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 	}
 	hasCopiedAll := s.stage == copying && s.isComplete()
 	return s.stage == restoring || hasCopiedAll
-}
-
-// afterReplacement returns those of the listed snapshots that a start may use, given how far a state
-// replacement has got. term is the stored term. isUnfinishedCopy reports that the stored log is left
-// over from an unfinished replacement, and must be discarded.
-//
-// Once the leader's snapshot is stored, the replaced one is never usable, not even if the store has
-// lost the leader's, or a newer one fails.
-func (u *snapshotRecord) afterReplacement(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
-	m := u.history
-	isNewer := func(meta *SnapshotMeta) bool { return !m.replacedSnapshot.atLeast(lastEntryOf(meta)) }
-	isAbandoned := func(meta *SnapshotMeta) bool {
-		return !isNewer(meta) && !m.replacingSnapshot.atLeast(lastEntryOf(meta))
-	}
-	former := snapshotsEndingAt(listed, m.replacedSnapshot)
-
-	// The replacement is over once the log continues another snapshot. A store that renames the former
-	// one gives the same picture, so the leader's must also be restored. If a newer snapshot is
-	// listed, a pending restore is taken for that of the newer one.
-	continuesFormer := slices.ContainsFunc(former, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
-	isOver := len(former) > 0 && !continuesFormer && (!u.items.hasPendingRestore() || slices.ContainsFunc(listed, isNewer))
-	if m.unfinishedCopyTerm == 0 && (isOver || slices.ContainsFunc(listed, u.isReplacing)) {
-		return slices.DeleteFunc(slices.Clone(listed), isAbandoned), false
-	}
-	// hashicorp/raft may have run since, and appended entries after the replaced snapshot. The log is
-	// therefore kept if the term has risen, or if there is a newer snapshot that is not recorded.
-	hasTermRisen := m.unfinishedCopyTerm != 0 && term > m.unfinishedCopyTerm
-	hasUnrecorded := slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return isNewer(meta) && !u.has(meta) })
-	return listed, len(former) > 0 && !hasTermRisen && !hasUnrecorded
-}
-
-// isReplacing reports whether a listed snapshot is the leader's in a state replacement. One that the
-// FSM has refused is left from an earlier attempt.
-func (u *snapshotRecord) isReplacing(listed *SnapshotMeta) bool {
-	return lastEntryOf(listed) == u.history.replacingSnapshot && !u.items.isRefused(listed.ID)
-}
-
-// withoutContradicted leaves out a snapshot that reaches the index of the log's base, but has a
-// lower term. A failed restore leaves such a snapshot, and the FSM would get it if the base were
-// damaged.
-func (u *snapshotRecord) withoutContradicted(listed []*SnapshotMeta, snaps SnapshotStore) []*SnapshotMeta {
-	all := withDamaged(listed, snaps)
-	i := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == u.base })
-	if i < 0 {
-		return listed
-	}
-	base, isListed := all[i], i < len(listed)
-	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool {
-		// A base that is not listed has damaged metadata, whose term must not hide a newer snapshot.
-		reachesBase := meta.Index == base.Index || meta.Index > base.Index && isListed
-		return reachesBase && meta.Term < base.Term && !u.has(meta)
-	})
 }
 
 // --- Entries that a hashicorp/raft leader has left over

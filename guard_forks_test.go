@@ -244,48 +244,6 @@ func TestDamagedSnapshotDoesNotReviveAFailedRestore(t *testing.T) {
 	}
 }
 
-// A start returns to the server's own snapshot only until the leader's is stored.
-func TestStartAfterAStateReplacement(t *testing.T) {
-	older := &SnapshotMeta{ID: "older", Index: 5, Term: 2}
-	live := &SnapshotMeta{ID: "live", Index: 7, Term: 2}
-	own := &SnapshotMeta{ID: "own", Index: 9, Term: 3}
-	newer := &SnapshotMeta{ID: "newer", Index: 12, Term: 3}
-	type list = []*SnapshotMeta
-	closing, stored := recordItems{closingItem(lastEntryOf(older))}, recordItems{unrestoredItem("older")}
-	for _, tt := range []struct {
-		name         string
-		base         string
-		copyTerm     uint64
-		items        recordItems
-		listed, want list
-		isUnfinished bool
-	}{
-		{"copying, beside a refused snapshot", "own", 4, refusalItems(newer), list{newer, own}, list{own}, true},
-		{"closing, beside a refused snapshot", "own", 0, closing.with(refusalItems(newer)), list{newer, own}, list{own}, true},
-		{"closing, after a refused attempt", "own", 0, closing.with(refusalItems(older)), list{own, older}, list{own}, true},
-		{"stored, in a store that lists only the FSM's state", "renamed", 0, stored, list{own}, list{own}, true},
-		{"stored, beside a refused snapshot", "own", 0, stored.with(refusalItems(newer)), list{newer, own, older}, list{older}, false},
-		{"over, beside a refused snapshot", "older", 0, refusalItems(newer), list{newer, own, older}, list{older}, false},
-		{"over, in a store that lists only the FSM's state", "older", 0, nil, list{live}, list{live}, false},
-		{"over, and the leader's is lost", "older", 0, nil, list{own}, nil, false},
-		{"over, and a newer one has displaced the leader's", "older", 0, recordItems{unrestoredItem("newer")}, list{newer, own}, list{newer}, false},
-	} {
-		record := snapshotRecord{base: tt.base, items: tt.items, history: historyRecord{
-			replacedSnapshot: lastEntryOf(own), replacingSnapshot: lastEntryOf(older), unfinishedCopyTerm: tt.copyTerm,
-		}}
-		usable, _, isUnfinished := record.usableAtStart(tt.listed, 4)
-		if !slices.Equal(usable, tt.want) || isUnfinished != tt.isUnfinished {
-			ids := func(l list) (all []string) {
-				for _, meta := range l {
-					all = append(all, meta.ID)
-				}
-				return all
-			}
-			t.Errorf("%s: %v are usable, and the log is unfinished: %v; want %v and %v", tt.name, ids(usable), isUnfinished, ids(tt.want), tt.isUnfinished)
-		}
-	}
-}
-
 func TestOnlyAnotherSnapshotEndsAStateReplacement(t *testing.T) {
 	s := newStage(t).beginStateReplacement("5@2")
 	s.expect("last=5@2", "deliver n3 n2 snapshot term=4 last=5@2 older", "status n2")

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/storage/logbase"
 )
 
 // This file tests snapshots that the FSM refuses or has not restored yet, in a
@@ -414,8 +416,8 @@ func TestBaseOfTheSameState(t *testing.T) {
 		s.do(strings.Fields(command))
 	}
 	n := s.node("n1")
-	if _, _, err := n.disk.Open(n.raft.base.id); err != nil {
-		t.Errorf("the log is based on the snapshot %q, which cannot be opened: %v", n.raft.base.id, err)
+	if _, _, err := n.disk.Open(n.raft.base.id()); err != nil {
+		t.Errorf("the log is based on the snapshot %q, which cannot be opened: %v", n.raft.base.id(), err)
 	}
 }
 
@@ -499,61 +501,67 @@ func TestBrokenFSMGetsNoEntries(t *testing.T) {
 	}
 }
 
+// storeRecord writes a record of snapshots line by line, as an earlier release might.
+func storeRecord(t *testing.T, stable StableStore, lines ...string) {
+	t.Helper()
+	must(t, stable.Set(keyUnrestored, []byte(strings.Join(lines, "\n"))))
+}
+
 func TestRecordItemLines(t *testing.T) {
 	at := entryID{7, 2}
 	meta := &SnapshotMeta{ID: "a b", Index: 7, Term: 2, Size: 30}
 	for line, want := range map[string]recordItem{
-		"2-7-99":            {snapshot: "2-7-99"},
-		"refused":           {snapshot: "refused"},
-		"future 7@2 x":      {snapshot: "future 7@2 x"},
-		"closing 7@2":       closingItem(at),
-		"refused a b":       refusedItem("a b"),
-		"refused refused a": refusedItem("refused a"),
-		"listed 7@2 a b":    renamableItem(at, "a b"),
-		"failed 7@2 ":       failedByIDItem(at, ""),
-		"partial 7@2 any":   failedAtEntryItem(at),
-		"whole 7@2 30":      exemptBySizeItem(meta),
-		"whole 7@2 30 a b":  exemptByIDItem(meta),
-		"whole 7@2 30 ":     {kind: kindExemptByID, entry: at, size: 30},
-		"whole 7@2 big":     {kind: kindExemptBySize, entry: at, raw: "whole 7@2 big"},
-		"partial 7@2 30":    {kind: kindFailedAtEntry, entry: at, raw: "partial 7@2 30"},
-		"listed 07@2 a":     {kind: kindRenamable, entry: at, raw: "listed 07@2 a", lacksEntry: true},
-		"closing time":      {kind: kindClosing, raw: "closing time", lacksEntry: true},
+		"failed 7@2 ":      failedByIDItem(at, ""),
+		"partial 7@2 any":  failedAtEntryItem(at),
+		"whole 7@2 30":     exemptBySizeItem(meta),
+		"whole 7@2 30 a b": exemptByIDItem(meta),
+		"whole 7@2 30 ":    {kind: kindExemptByID, entry: at, size: 30},
 	} {
-		if got := parseRecordItem(line); got != want || want.String() != line {
+		if got, ok := parseRecordItem(line); !ok || got != want {
 			t.Errorf("%q is parsed as %#v, want %#v, which is printed as %q", line, got, want, want)
+		}
+	}
+	for _, line := range []string{"", "2-7-99", "failed", "failed 07@2 a", "future 7@2 x", "partial 7@2 30", "whole 7@2 big"} {
+		if got, ok := parseRecordItem(line); ok {
+			t.Errorf("%q is taken for %#v", line, got)
 		}
 	}
 }
 
-// Every line survives parsing and printing, and so does every item, whatever its snapshot's ID.
+// Every item survives printing and parsing, whatever its snapshot's ID.
 func FuzzRecordItem(f *testing.F) {
-	for _, text := range []string{"", " ", "a b", "refused a", "closing 1@1", "whole 1@1 +3", "failed 1@", "listed 1@1"} {
+	for _, text := range []string{"", " ", "a b", "whole 1@1 +3", "failed 1@"} {
 		f.Add(text, uint64(7), uint64(2), int64(-1))
 	}
 	f.Fuzz(func(t *testing.T, text string, index, term uint64, size int64) {
-		if got := parseRecordItem(text).String(); got != text {
-			t.Errorf("the line %q is stored again as %q", text, got)
-		}
 		meta, at := &SnapshotMeta{ID: text, Index: index, Term: term, Size: size}, entryID{index, term}
-		for _, item := range append(refusalItems(meta), closingItem(at), failedByIDItem(at, text), failedAtEntryItem(at), exemptByIDItem(meta), exemptBySizeItem(meta)) {
-			if got := parseRecordItem(item.String()); got != item {
+		for _, item := range []recordItem{failedByIDItem(at, text), failedAtEntryItem(at), exemptByIDItem(meta), exemptBySizeItem(meta)} {
+			if got, ok := parseRecordItem(item.String()); !ok || got != item {
 				t.Errorf("%#v is loaded as %#v", item, got)
 			}
 		}
 	})
 }
 
+// A start, a snapshot from a leader and a recovery each write the record.
 func TestRecordKeepsUnknownLinesInOrder(t *testing.T) {
-	const stored = "base\nfuture 2\na\nlisted x\nrefused a\nfuture 1\nmarks 1@1 0@0 0@0 0@0 0"
-	store := NewInmemStore()
-	must(t, store.Set(keyUnrestored, []byte(stored)))
-	editSnapshotRecord(store, func(items recordItems) recordItems {
-		return items.replacing(unrestoredItem("a"), closingItem(entryID{7, 2}))
-	})
-	const want = "base\nfuture 2\nlisted x\nfuture 1\nclosing 7@2\nmarks 1@1 0@0 0@0 0@0 0"
-	if got, err := store.Get(keyUnrestored); err != nil || string(got) != want {
-		t.Errorf("the record is %q (%v), want %q", got, err, want)
+	const unknown = "future 2\nlisted x\nwhole 7@2 big\nfuture 1"
+	s := newStage(t).perform("cluster 3", "crash n1")
+	n := s.node("n1")
+	storeRecord(t, n.disk, "", "gone", unknown)
+	for _, step := range []func(){
+		func() { s.perform("start n1", "run") },
+		func() { s.perform("deliver n2 n1 snapshot term=2 last=9@2 a", "run", "crash n1") },
+		func() {
+			must(t, RecoverCluster(s.conf(n.id), new(journal), n.disk, n.disk, n.disk, simTransport{n}, onlyN1))
+		},
+	} {
+		before := string(n.disk.values[string(keyUnrestored)])
+		step()
+		after := string(n.disk.values[string(keyUnrestored)])
+		if after == before || !strings.Contains(after, "\n"+unknown) || strings.Contains(after, "refused future") {
+			t.Fatalf("the record has changed from %q to %q", before, after)
+		}
 	}
 }
 
@@ -597,4 +605,69 @@ func TestSupersededSnapshotDoesNotReturn(t *testing.T) {
 	s.expect("last=3@3 durable=3", "run", "deliver n3 n2 append term=3 prev=2@2 3@3 commit=2", "status n2")
 	s.newFSM = nil
 	s.expect("last=3@3", "crash n2", "start n2", "status n2")
+}
+
+// keptFollower returns the follower n2 of a stage, whose FSM keeps its state. It has no snapshot.
+func keptFollower(t *testing.T, fsm FSM) (*stage, *simNode) {
+	s := newStage(t)
+	conf := s.conf
+	s.conf = func(id ServerID) *Config { c := conf(id); c.NoSnapshotRestoreOnStart = true; return c }
+	s.newFSM = func(*simNode) FSM { return fsm }
+	return s, s.perform("cluster 3").node("n2")
+}
+
+func TestKeptFSMIsInDoubtUntilItsRestoreHasEnded(t *testing.T) {
+	for _, refuses := range []int{0, 1} {
+		s, n := keptFollower(t, &durableFSM{refuses: refuses})
+		n.holdFSM = true
+		if s.perform("deliver n1 n2 snapshot term=2 last=9@2 a"); !optionalSnapshotRecord(n.disk).IsInDoubt {
+			t.Error("the restore begins without a doubt")
+		}
+		n.release()
+		if s.perform("run"); optionalSnapshotRecord(n.disk).IsInDoubt {
+			t.Errorf("with %d refusals, the doubt outlasts the restore", refuses)
+		}
+	}
+}
+
+// The store has deleted the refused snapshot, and the server would have gone on without the crash.
+func TestKeptFSMStartsAfterAnUnrecordedRefusal(t *testing.T) {
+	s, n := keptFollower(t, &durableFSM{refuses: 1})
+	n.disk.hasRevocableSinks, n.holdFSM = true, true
+	s.perform("deliver n1 n2 snapshot term=2 last=9@2 a", "fail n2 set crash 1")
+	n.release()
+	s.perform("run")
+	n.disk.snaps = nil
+	if n.raft != nil || !optionalSnapshotRecord(n.disk).IsInDoubt {
+		t.Fatal("the server has not crashed in doubt")
+	}
+	must(t, n.start())
+}
+
+// The FSM may hold a part of the snapshot, so the next start must restore that again.
+func TestShutdownLeavesAnInterruptedRestorePending(t *testing.T) {
+	s, n := keptFollower(t, &durableFSM{refuses: 1})
+	n.holdFSM = true
+	s.perform("deliver n1 n2 snapshot term=2 last=9@2 a")
+	n.raft.stop()
+	n.release()
+	s.perform("run")
+	if record := optionalSnapshotRecord(n.disk); !record.IsInDoubt || record.Strays[0].State != logbase.Stored {
+		t.Errorf("the record is %q", n.disk.values[string(keyUnrestored)])
+	}
+}
+
+// The entries of an unlisted snapshot arrive while its sink is being closed, and the record then fails.
+func TestFSMStaysBelowASnapshotThatIsStillRecordedAsClosing(t *testing.T) {
+	b := newTestBase(logWithTerms(t, "1 1 2 2 2"), new(historyRecord))
+	b.save()
+	b.noteUnrecorded(entryID{4, 2})
+	if limit := b.limitApplying(5); limit != 3 {
+		t.Errorf("the FSM may apply %d entries before the record is written", limit)
+	}
+	b.writer.pending = new(batch)
+	b.limitApplying(5)
+	if b.save(); b.limitApplying(5) != 5 {
+		t.Error("a later write of the record holds the FSM back")
+	}
 }

@@ -203,9 +203,8 @@ func (g *soleVoterGuard) protectFollowedLeaderRecord() (trailing uint64) {
 }
 
 // forgetLeaderIfRecovered drops the record at a start, if RecoverCluster has run since the last
-// run. base is the snapshot that the log continues, or nil. listed are the store's snapshots.
-// lastRun is what the last run has stored about its snapshots.
-func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
+// run. base is the snapshot that the log continues, or nil, which the search has chosen.
+func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, search *baseSearch) error {
 	if base == nil || g.log.last != g.log.snapshotEnd || !g.configs.latest().isFromBootstrapOrRecovery() {
 		return nil
 	}
@@ -214,10 +213,10 @@ func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*S
 	if hasEntry, err := logStoreEndsWith(g.env.logs, g.log.last); hasEntry || err != nil {
 		return err
 	}
-	m := g.historyGuard.persistent
-	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.env.snaps) && !hasSnapshotID(listed, lastRun.base)
-	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
-	wasAwaitingRestore := lastRun.has(base) // the last run stored base, but did not restore it
+	m, lastBase := g.historyGuard.persistent, search.record.BaseID
+	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.env.snaps) && !hasSnapshotID(search.listed, lastBase)
+	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastBase || mayHaveNewID)
+	wasAwaitingRestore := search.decision.IsStray // the last run stored base, but did not restore it
 	if !isKnown && !wasAwaitingRestore {
 		m.followedLeader = followedLeader{}
 		g.historyGuard.setPersistent(m)

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/storage/logbase"
 )
 
 // Server a is in term 3, and was bootstrapped alone. Its log ends at 5@2, and is durable.
@@ -26,7 +28,7 @@ func TestSoleVoterGuardRules(t *testing.T) {
 			"snapshot at _":        func(id entryID) { log.reset(id) },
 			"restart from the _ snapshot": func(name string) error {
 				base := &SnapshotMeta{ID: name, Index: log.snapshotEnd.index, Term: log.snapshotEnd.term}
-				return g.forgetLeaderIfRecovered(base, []*SnapshotMeta{base}, snapshotRecord{base: "same"})
+				return g.forgetLeaderIfRecovered(base, &baseSearch{listed: []*SnapshotMeta{base}, record: snapshotRecord{Record: logbase.Record{BaseID: "same"}}})
 			},
 			"entries to keep": g.protectFollowedLeaderRecord,
 			"banned":          g.mustNotLeadAlone,

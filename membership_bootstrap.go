@@ -2,7 +2,6 @@ package raft
 
 import (
 	"fmt"
-	"io"
 
 	"github.com/hashicorp/go-hclog"
 )
@@ -110,37 +109,22 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 	if err := ValidateConfig(conf); err != nil {
 		return Configuration{}, err
 	}
-	logs, err := withoutUnfinishedCopy(logs, stable, snaps)
+	search, err := searchStores(logs, stable, snaps)
 	if err != nil {
 		return Configuration{}, err
+	}
+	search.setFSM(conf, nil)
+	try := search.opening(restoreNothing)
+	if conf.NoSnapshotRestoreOnStart { // opening a snapshot may be expensive, or impossible
+		try = func(listed *SnapshotMeta) (*SnapshotMeta, error) { return listed, nil }
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
-	usableAtStart := usableSnapshotStore{&watchedSnapshots{SnapshotStore: snaps}, stable, logs, nil}
-	if own.NoSnapshotRestoreOnStart {
-		usableAtStart.logs = nil
-	}
-	meta, err := newestSnapshot(usableAtStart, own.logger(), own.NoSnapshotRestoreOnStart)
+	meta, err := search.choose(own.logger(), try)
 	if err != nil {
 		return Configuration{}, err
 	}
-	h, err := readHistory(meta, logs, trans, own.logger())
+	h, err := readHistory(meta, search.logs, trans, own.logger())
 	return h.configuration.config, err
-}
-
-// newestSnapshot returns the metadata of the newest snapshot that can be opened, nil
-// if the store has none. If trusted is set, it returns the newest snapshot without opening it.
-func newestSnapshot(snaps SnapshotStore, logger hclog.Logger, trusted bool) (*SnapshotMeta, error) {
-	if !trusted {
-		return usableSnapshot(snaps, logger, func(*SnapshotMeta, io.ReadCloser) error { return nil })
-	}
-	list, err := listSnapshots(snaps)
-	if err != nil {
-		return nil, fmt.Errorf("failed to list snapshots: %w", err)
-	}
-	if len(list) == 0 {
-		return nil, nil
-	}
-	return list[0], nil
 }
 
 // history records the last entries of a stopped server's snapshot and log, and the server's latest

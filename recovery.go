@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -59,26 +60,22 @@ type RecoveryPlan struct {
 // from and the configuration that it would replace, and changes nothing. It fails if damage to the
 // stores, such as a missing entry, would make RecoverCluster fail.
 func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport) (RecoveryPlan, error) {
-	logger := hclog.NewNullLogger()
-	term, err := keysOf(stable).Term()
-	if err != nil {
-		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
-	}
-	logs, err = withoutUnfinishedCopy(logs, stable, snaps)
+	search, err := searchForRecovery(logs, stable, snaps)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
-	watched := &watchedSnapshots{SnapshotStore: snaps}
-	meta, err := newestSnapshot(usableSnapshotStore{watched, stable, logs, nil}, logger, false)
+	return planRecovery(search, stable, trans)
+}
+
+func planRecovery(search *baseSearch, stable StableStore, trans Transport) (RecoveryPlan, error) {
+	logger, term := hclog.NewNullLogger(), search.facts.Term
+	meta, err := search.choose(logger, search.opening(restoreNothing))
 	if err != nil {
-		return RecoveryPlan{}, err
+		return RecoveryPlan{}, search.snaps.explain(err)
 	}
-	h, err := readHistory(meta, logs, trans, logger)
-	if err == nil {
-		err = checkRecovered(stable, snaps, h.last)
-	}
+	h, err := readHistory(meta, search.logs, trans, logger)
 	if err != nil {
-		return RecoveryPlan{}, watched.explain(err)
+		return RecoveryPlan{}, search.snaps.explain(err)
 	}
 	record, _, err := keysOf(stable).ReadCluster()
 	if err != nil {
@@ -155,43 +152,33 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
-	if keepsUnknownState(conf, fsm) {
-		if err := checkKeptStateForRecovery(stable, snaps); err != nil {
-			return err
-		}
+	search, err := searchForRecovery(logs, stable, snaps)
+	if err != nil {
+		return err
 	}
+	search.setFSM(conf, fsm)
 	if fsm == nil {
-		return recoverInLog(conf, logs, stable, snaps, trans, configuration)
+		return recoverInLog(conf, search, logs, stable, trans, configuration)
 	}
 	if _, _, err := readVersions(stable, conf); err != nil {
 		return err
 	}
-	record := optionalSnapshotRecord(stable)
-	if record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+	if search.record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
-	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
-	unfinished := &unfinishedSnapshots{store: snaps}
-	ownLog, err := withoutUnfinishedCopy(logs, stable, snaps)
+	logger := own.logger()
+	last, err := replay(fsm, search, logger, recoveryRestorer(conf, fsm, configuration, search.unfinished, logger))
 	if err != nil {
-		return err
+		return search.snaps.explain(err)
 	}
-	usable := usableSnapshotStore{watched, stable, ownLog, unfinished}
-	last, err := replay(fsm, ownLog, usable, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
-	if err != nil {
-		return watched.explain(err)
-	}
-	hasNoData := storesHaveNoData(conf, ownLog, stable, snaps, last)
+	hasNoData := storesHaveNoData(conf, search.logs, stable, snaps, last)
 	if last.index == 0 {
 		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap
 		// entry, so that the leader sends the snapshot to empty servers.
 		last = entryID{1, 1}
 	}
-	if err := checkRecovered(stable, snaps, last); err != nil {
-		return watched.explain(err)
-	}
-	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
+	if err := search.discardUnfinishedCopy(logs, stable); err != nil {
 		return err
 	}
 	if err := raiseTerm(stable, last.term); err != nil {
@@ -208,10 +195,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if hasNoData {
 		history.noDataSnapshot = last
 	}
-	if latest, err := loadSnapshotRecord(stable); err == nil { // the first read may have failed
-		record = latest
-	}
-	if err := record.correctForRecovery(stable, snaps, snapshot, last, history); err != nil {
+	if err := search.recordRecovery(stable, &SnapshotMeta{ID: snapshot, Index: last.index, Term: last.term}, history); err != nil {
 		return fmt.Errorf("failed to record the recovery's snapshot, and the log is kept: %w", err)
 	}
 	if err := admitWithoutLeader(stable); err != nil {
@@ -236,15 +220,15 @@ const recoveryTermJump = termJump / 2
 // not share its index and term with an entry on any other server. The new term is therefore far
 // beyond those of the lost servers. It is also randomized, in case another server is recovered too.
 // After a crash the server starts with either its former log or the recovered one.
-func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport, alone Configuration) error {
+func recoverInLog(conf *Config, search *baseSearch, logs LogStore, stable StableStore, trans Transport, alone Configuration) error {
 	if len(alone.Servers) != 1 || alone.Servers[0].ID != conf.LocalID {
 		return fmt.Errorf("a recovery without an FSM needs a configuration whose only server is this one, %s", conf.LocalID)
 	}
-	plan, err := PlanRecovery(logs, stable, snaps, trans)
+	plan, err := planRecovery(search, stable, trans)
 	if err != nil {
 		return err
 	}
-	if err := discardUnfinishedCopy(logs, stable, snaps); err != nil {
+	if err := search.discardUnfinishedCopy(logs, stable); err != nil {
 		return err
 	}
 	isCurrent, err := logStoreEndsWith(logs, entryID{plan.LastIndex, plan.LastTerm})
@@ -255,18 +239,11 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	record, err := loadSnapshotRecord(stable)
-	if err != nil {
-		return err
-	}
-	newest := &SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}
-	mayBeRenamed := newest.ID != record.base && len(record.items.renamableIDsAt(lastEntryOf(newest))) > 0
-	mayBeUnrestored := record.has(newest) || mayBeRenamed
-	if !isCurrent && mayBeUnrestored {
+	if !isCurrent && search.decision.IsStray {
 		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: "+
 			"start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
-	if err := record.correctForRecoveryInLog(stable, snaps, logs, plan.SnapshotID); err != nil {
+	if err := search.recordRecoveryInLog(stable); err != nil {
 		return fmt.Errorf("failed to record which snapshots the recovery has passed over: %w", err)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
@@ -292,6 +269,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := logs.StoreLog(&entry); err != nil {
 		return fmt.Errorf("failed to append configuration entry to log: %w", err)
 	}
+	record := search.record
 	if settled := record.history.settled(plan.SnapshotIndex); settled != record.history {
 		record.history = settled
 		if err := record.save(stable); err != nil {
@@ -327,13 +305,6 @@ func logStoreEndsWith(logs LogStore, id entryID) (bool, error) {
 	return err == nil && e.Term == id.term, err
 }
 
-// keepsUnknownState reports whether fsm has a state of its own, and does not say which entries that
-// state has. A nil fsm is taken for such a one if the setting is on.
-func keepsUnknownState(conf *Config, fsm FSM) bool {
-	_, isDurable := fsm.(DurableFSM)
-	return conf.NoSnapshotRestoreOnStart && !isDurable
-}
-
 // A restoreFunc gives an FSM the state of a snapshot.
 type restoreFunc func(*SnapshotMeta, io.ReadCloser) error
 
@@ -359,28 +330,36 @@ func recoveryRestorer(conf *Config, fsm FSM, members Configuration, unfinished *
 	}
 }
 
-// replay restores the newest snapshot into fsm and applies all later commands in the log. It
-// returns the index and term of the last entry.
-func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger, restore restoreFunc) (entryID, error) {
-	if d, ok := fsm.(DurableFSM); ok {
-		return replayDurable(d, logs, snaps, logger, restore)
+// replay brings fsm up to the end of the log, and returns the index and term of the last entry. A
+// DurableFSM gets only the entries that it lacks, and those that it has beyond the log count as
+// committed.
+func replay(fsm FSM, search *baseSearch, logger hclog.Logger, restore restoreFunc) (entryID, error) {
+	isDurable := search.durable != nil
+	if isDurable {
+		held, err := lastDurable(search.durable)
+		if err != nil {
+			return entryID{}, err
+		}
+		search.facts.Held = held.entry()
 	}
-	meta, err := usableSnapshot(snaps, logger, restore)
-	if errors.Is(err, errNoUsableSnapshot) {
-		return entryID{}, fmt.Errorf("failed to restore any of the available snapshots: %w", err)
+	meta, err := search.choose(logger, search.opening(restore))
+	if errors.Is(err, errNoUsableSnapshot) && !isDurable {
+		err = fmt.Errorf("failed to restore any of the available snapshots: %w", err)
 	}
 	if err != nil {
 		return entryID{}, err
 	}
-	var base entryID
-	if meta != nil {
-		base = entryID{meta.Index, meta.Term}
+	base := lastEntryOrZero(meta)
+	held := cmp.Or(search.held, base)
+	last, err := readLog(search.logs, base, logger, func(*Log) error { return nil })
+	if err != nil || held.index > last.index {
+		return held, err
 	}
-	last, err := readLog(logs, base, logger, func(*Log) error { return nil })
-	if err != nil {
-		return entryID{}, err
+	err = applyCommands(fsm, search.logs, held.index+1, last.index)
+	if err != nil && isDurable {
+		err = fmt.Errorf("%w; the FSM may now hold uncommitted entries: repeat the recovery, or empty the FSM before starting", err)
 	}
-	return last, applyCommands(fsm, logs, base.index+1, last.index)
+	return last, err
 }
 
 // applyCommands reads the log entries lo to hi and applies the commands among them to fsm.
@@ -406,75 +385,9 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 	return nil
 }
 
-// hasUnfinishedCopy reports whether the stored log is an unfinished copy of a leader's. Such a log
-// does not belong to the server's snapshot, so a start discards it (R39).
-func hasUnfinishedCopy(stable StableStore, snaps SnapshotStore) (bool, error) {
-	record := optionalSnapshotRecord(stable)
-	if record.history.replacedSnapshot.index == 0 {
-		return false, nil
-	}
-	term, err := keysOf(stable).Term()
-	if err != nil {
-		return false, fmt.Errorf("failed to read current term: %w", err)
-	}
-	list, err := listSnapshots(snaps)
-	if err != nil {
-		return false, fmt.Errorf("failed to list snapshots: %w", err)
-	}
-	_, _, isUnfinishedCopy := record.usableAtStart(list, term)
-	return isUnfinishedCopy, nil
-}
-
-// withoutUnfinishedCopy returns the log that a start would use: an empty one in place of an
-// unfinished copy. Without a stable store, which GetConfiguration allows, it returns logs.
-func withoutUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) (LogStore, error) {
-	if stable == nil {
-		return logs, nil
-	}
-	isCopy, err := hasUnfinishedCopy(stable, snaps)
-	if isCopy {
-		return new(InmemStore), nil
-	}
-	return logs, err
-}
-
-// discardUnfinishedCopy deletes an unfinished copy, as a start would, and clears its record, or the
-// next start would discard the entries that follow. Call it once the server's snapshot has proved
-// usable, and before the term rises: a start keeps the copy after a higher term.
-func discardUnfinishedCopy(logs LogStore, stable StableStore, snaps SnapshotStore) error {
-	if isCopy, err := hasUnfinishedCopy(stable, snaps); !isCopy {
-		return err
-	}
-	if err := deleteLog(logs); err != nil {
-		return err
-	}
-	record, err := loadSnapshotRecord(stable)
-	if err != nil {
-		return err
-	}
-	record.history = record.history.withoutReplacement()
-	return record.save(stable)
-}
-
-// checkRecovered returns an error if a damaged snapshot is newer than the state from which a
-// cluster is being recovered. The server would refuse to start while that snapshot exists.
-func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error {
-	list, err := listSnapshots(snaps)
-	if err != nil {
-		return fmt.Errorf("failed to list snapshots: %w", err)
-	}
-	record := optionalSnapshotRecord(stable)
-	list, _, _ = record.usableAtStart(list, 0)
-	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
-		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
-			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, errOnlyCopy, last.index)
-	}
-	return nil
-}
-
 // raiseTerm raises the stored term to that of the recovery snapshot. Otherwise the server would
 // reject the snapshot at its next start, because the snapshot's term would be above the stored term
-// (see checkTerm).
+// (see distrustFutureTerms).
 func raiseTerm(stable StableStore, term uint64) error {
 	known, err := keysOf(stable).Term()
 	if err == nil && known > 0 && known < term {
@@ -517,10 +430,10 @@ func jumpTerm(stable StableStore, last uint64) error {
 // returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
 	record := optionalSnapshotRecord(stable)
-	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items.without(func(item recordItem) bool { return !item.isAboutPersist() })}
+	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items}
 	var before storeSurvey
 	if !isBuiltinStore(snaps) {
-		before = unfinished.surveyStore(record.base, last, nil)
+		before = unfinished.surveyStore(record.BaseID, last, nil)
 	}
 	state, err := fsm.Snapshot()
 	if err := checkReturned(state, err, "FSM.Snapshot"); err != nil {
@@ -547,7 +460,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
 	// Correct this at once, or a repetition of an interrupted recovery would distrust the snapshot.
-	editSnapshotRecord(stable, func(items recordItems) recordItems { return items.withRecovered(last, sink.ID()) })
+	editSnapshotRecord(stable, func(items recordItems) recordItems { return items.withoutFailure(last, sink.ID()) })
 	return sink.ID(), nil
 }
 

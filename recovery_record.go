@@ -1,89 +1,86 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
-	"slices"
 )
 
 // This file corrects the snapshotRecord during a recovery, so that the next start uses the
 // recovery's result.
 //
-// A recovery passes over a snapshot that it can't list, open or restore, if the log has not been
-// reset to that snapshot yet. The next start would try it again, perhaps with success, and come up
-// with the old members. So the recovery records such a snapshot as refused.
+// A recovery passes over a stray that it can't list, open or restore. The next start would try that
+// snapshot again, perhaps with success, and come up with the old members. So the recovery records
+// it as dropped.
 
-// correctForRecovery stores that the log continues the recovery's snapshot, which ends at last. It
-// fails only if the old record could make a start choose another snapshot. Otherwise that start
-// merely logs that entries were lost.
-func (u *snapshotRecord) correctForRecovery(stable StableStore, snaps SnapshotStore, snapshot string, last entryID, history historyRecord) error {
-	hasItems, hasBase := len(u.items) > 0, u.base != "" // a store that rejects the key has neither
-	listed, err := listSnapshots(snaps)
-	if err != nil && hasItems {
-		return fmt.Errorf("failed to list snapshots: %w", err)
+// searchForRecovery begins a recovery's search for the snapshot to go on from.
+func searchForRecovery(logs LogStore, stable StableStore, snaps SnapshotStore) (*baseSearch, error) {
+	s, err := searchStores(logs, stable, snaps)
+	if err == nil {
+		s.facts.IsRecovery = true
 	}
-	ahead := snapshotsAheadOf(listed, last)
-	mayMislead := hasItems || hasBase && (err != nil || len(ahead) > 0)
-	if hasItems {
-		if len(ahead) > 0 && len(snapshotsEndingAt(listed, last)) == 0 {
-			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
-				"remove that one from the store, and repeat the recovery", ahead[0].ID)
+	return s, err
+}
+
+// discardUnfinishedCopy deletes an unfinished copy of a leader's log, as a start would, and clears
+// its record, or the next start would discard the entries that follow. Call it once the server's
+// snapshot has proved usable, and before the term rises: a start keeps the copy after a higher term.
+func (s *baseSearch) discardUnfinishedCopy(logs LogStore, stable StableStore) error {
+	if !s.decision.DiscardsLog {
+		return nil
+	}
+	if err := deleteLog(logs); err != nil {
+		return err
+	}
+	s.record.history = s.record.history.withoutReplacement()
+	return s.record.save(stable)
+}
+
+// recordRecovery stores that the log continues the recovery's snapshot. It fails only if the old
+// record could make a start choose another snapshot. Otherwise that start merely logs that entries
+// were lost.
+func (s *baseSearch) recordRecovery(stable StableStore, recovered *SnapshotMeta, history historyRecord) error {
+	old := s.record
+	if latest, err := loadSnapshotRecord(stable); err == nil { // the first read may have failed
+		old = latest
+	}
+	record := snapshotRecord{history: history}
+	record.Adopt(recovered.ID, lastEntryOf(recovered).entry())
+	if old.hasFaults() {
+		// Search again, because writing the snapshot may have renamed or removed others.
+		old.BaseID, old.BaseEnd = record.BaseID, record.BaseEnd
+		now, err := newBaseSearch(s.logs, old, s.facts.Term, s.unfinished)
+		if err != nil {
+			return err
 		}
-		u.items = u.items.withRecovered(last, snapshot)
-		u.refuseAheadOf(last, withDamaged(listed, snaps))
+		now.facts.IsRecovery, now.facts.FSM = true, s.facts.FSM
+		record.Record, record.items = now.after(recovered), old.items.withoutFailure(lastEntryOf(recovered), recovered.ID)
+		if strays := now.straysIn(record.Record); len(strays) > 0 && len(snapshotsEndingAt(now.listed, lastEntryOf(recovered))) == 0 {
+			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
+				"remove that one from the store, and repeat the recovery", strays[0])
+		}
 	}
-	u.base, u.history = snapshot, history
-	if err := u.save(stable); mayMislead {
+	mayMislead := old.hasFaults() || old.history.replacedSnapshot.index > 0
+	if err := record.save(stable); mayMislead {
 		return err
 	}
 	return nil
 }
 
-// correctForRecoveryInLog stores that a recovery without an FSM goes on from the snapshot with the
-// ID base, which is empty if there is none.
-func (u *snapshotRecord) correctForRecoveryInLog(stable StableStore, snaps SnapshotStore, logs LogStore, base string) error {
-	if len(u.items) == 0 {
-		return nil
-	}
-	listed, err := listSnapshots(snaps)
+// recordRecoveryInLog stores that a recovery without an FSM goes on from the chosen snapshot.
+func (s *baseSearch) recordRecoveryInLog(stable StableStore) error {
+	// The search takes a record that it can't read for none, since the store may reject the key.
+	stored, err := loadSnapshotRecord(stable)
 	if err != nil {
-		return fmt.Errorf("failed to list snapshots: %w", err)
+		return err
 	}
-	var baseEnd entryID
-	if i := slices.IndexFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == base }); i >= 0 {
-		baseEnd = lastEntryOf(listed[i])
+	if stored.differsFrom(s.record) {
+		return errors.New("the StableStore has failed to read its record of snapshots; repeat the recovery")
 	}
-	all, stored := withDamaged(listed, snaps), slices.Clone(u.items)
-	u.dropItemsAfterRecovery(all, logs) // the next start won't, because the log is no longer empty
-	u.refuseAheadOf(baseEnd, all)
-	if slices.Equal(u.items, stored) {
+	// Once the log has the recovery's entry, a start can no longer tell which failures have ended.
+	record := snapshotRecord{s.after(s.metas[s.decision.Use]), s.failures(), stored.history}
+	if !record.differsFrom(stored) {
 		return nil
 	}
-	return u.save(stable)
-}
-
-// refuseAheadOf records each unrestored snapshot as refused that a start might prefer to the one
-// that ends at chosen. known are the snapshots that the store shows; it may hide others for a while.
-func (u *snapshotRecord) refuseAheadOf(chosen entryID, known []*SnapshotMeta) {
-	u.followRenames(known)
-	for _, item := range u.items {
-		isHidden := item.kind == kindUnrestored && !hasSnapshotID(known, item.snapshot)
-		if isHidden && !u.items.has(renamableItem(chosen, item.snapshot)) {
-			u.items = u.items.with(recordItems{refusedItem(item.snapshot)})
-		}
-	}
-	u.items = u.items.with(u.refusalsOfUnrestored(snapshotsAheadOf(known, chosen)))
-}
-
-// snapshotsAheadOf returns the listed snapshots that a store may list before one that ends at id.
-// Some stores sort by term, and others by index.
-func snapshotsAheadOf(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
-	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return meta.Index <= id.index && meta.Term <= id.term })
-}
-
-// withRecovered returns the items without those that a start could apply to a recovery's snapshot,
-// which ends at last. Earlier snapshots may have had the same last entry, or the same ID.
-func (r recordItems) withRecovered(last entryID, snapshot string) recordItems {
-	return r.withoutFailure(last, snapshot).withoutCopies(last, snapshot).without(func(item recordItem) bool {
-		return item == closingItem(last) || item == unrestoredItem(snapshot) || item == refusedItem(snapshot)
-	})
+	s.record = record
+	return record.save(stable)
 }

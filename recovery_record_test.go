@@ -2,7 +2,9 @@ package raft
 
 import (
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"syscall"
@@ -36,26 +38,30 @@ func (d leftoverDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
 var leftovers = map[string]func(*stage, *snapshotRecord) string{
 	"an unrestored snapshot": func(s *stage, record *snapshotRecord) string {
 		meta := s.storeStraySnapshot(entryID{9, 3})
-		record.items = recordItems{unrestoredItem(meta.ID)}
+		record.ParseLines([]string{meta.ID})
 		return meta.ID
 	},
 	"a snapshot that was being closed": func(s *stage, record *snapshotRecord) string {
-		record.items = recordItems{closingItem(entryID{9, 3})}
+		record.ParseLines([]string{"closing 9@3"})
 		return s.storeStraySnapshot(entryID{9, 3}).ID
 	},
 	"a renamed snapshot": func(s *stage, record *snapshotRecord) string {
-		record.items = recordItems{unrestoredItem("former"), renamableItem(entryID{9, 3}, "former")}
+		record.ParseLines([]string{"former", "listed 9@3 former"})
 		return s.storeStraySnapshot(entryID{9, 3}).ID
 	},
 	"a refused snapshot at the last entry": func(s *stage, record *snapshotRecord) string {
 		s.node("n1").disk.hasRevocableSinks = true // so that the start deletes it
-		record.items = refusalItems(s.storeStraySnapshot(entryID{4, 2}))
+		record.ParseLines(refusalLines(s.storeStraySnapshot(entryID{4, 2})))
 		return ""
 	},
 	"a refused snapshot, and a sink at the last entry": func(s *stage, record *snapshotRecord) string {
-		record.items = append(refusalItems(s.storeStraySnapshot(entryID{9, 3})), closingItem(entryID{4, 2}))
+		record.ParseLines(append(refusalLines(s.storeStraySnapshot(entryID{9, 3})), "closing 4@2"))
 		return ""
 	},
+}
+
+func refusalLines(meta *SnapshotMeta) []string {
+	return []string{meta.ID, "refused " + meta.ID, fmt.Sprintf("listed %v %s", lastEntryOf(meta), meta.ID)}
 }
 
 // storeStraySnapshot gives the stopped server n1 a snapshot with the old members.
@@ -176,7 +182,7 @@ func stageWithKeptState(t *testing.T) (*stage, leftoverDisk) {
 	s := newStage(t).perform("option trailing=10", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
 	d := leftoverDisk{&stumblingDisk{simDisk: s.node("n1").disk}, s.storeStraySnapshot(entryID{9, 3}).ID, false}
 	d.snaps = d.snaps[1:]
-	must(t, (&snapshotRecord{items: recordItems{unrestoredItem(d.unreadable)}}).save(d))
+	storeRecord(t, d, "", d.unreadable, "marks 0@0 0@0 0@0 0@0 0 base 0@0 true")
 	conf := s.conf("n1")
 	conf.NoSnapshotRestoreOnStart = true
 	s.conf = func(ServerID) *Config { return conf }
@@ -247,19 +253,41 @@ func TestFailedRollbackSaysWhenToEmptyTheFSM(t *testing.T) {
 	}
 }
 
-// forgetfulDisk is a store that lists no snapshot that ends at 4@2.
-type forgetfulDisk struct{ leftoverDisk }
+// forgetfulDisk is a store that lists no snapshot that ends at 4@2, and may not open one either.
+type forgetfulDisk struct {
+	leftoverDisk
+	opensIt bool
+}
 
 func (d forgetfulDisk) List() ([]*SnapshotMeta, error) {
 	listed, err := d.leftoverDisk.List()
 	return slices.DeleteFunc(listed, func(meta *SnapshotMeta) bool { return meta.Index == 4 }), err
 }
 
+func (d forgetfulDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := d.leftoverDisk.Open(id)
+	if err == nil && meta.Index == 4 && !d.opensIt {
+		return nil, nil, fs.ErrNotExist
+	}
+	return meta, state, err
+}
+
 func TestRecoveryKeepsTheLogIfTheStoreDropsItsSnapshot(t *testing.T) {
 	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
-	err := RecoverCluster(s.conf("n1"), new(journal), d, d, forgetfulDisk{d}, simTransport{s.node("n1")}, onlyN1)
+	err := RecoverCluster(s.conf("n1"), new(journal), d, d, forgetfulDisk{d, false}, simTransport{s.node("n1")}, onlyN1)
 	if last, _ := d.LastIndex(); err == nil || !strings.Contains(err.Error(), d.unreadable) || last != 4 {
 		t.Errorf("the recovery returns %v, and the log ends at %d", err, last)
+	}
+}
+
+func TestStartFindsARecoverysSnapshotThatAStrayHides(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	snaps, trans, fsm := forgetfulDisk{d, true}, simTransport{s.node("n1")}, new(journal)
+	must(t, RecoverCluster(s.conf("n1"), new(journal), d, d, snaps, trans, onlyN1))
+	n, err := newNode(s.conf("n1"), fsm, d, d, snaps, trans)
+	must(t, err)
+	if members := n.configs.latest().config.Servers; len(members) != 1 || !slices.Equal(fsm.cmds, []string{"a", "b"}) {
+		t.Errorf("the server starts with the members %v and the state %v", members, fsm.cmds)
 	}
 }
 
@@ -285,7 +313,8 @@ func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
 		s, d := stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
 			disk := s.node("n1").disk
 			oldest, replacing := disk.snaps[0], s.storeStraySnapshot(entryID{7, 3})
-			record.base, record.items = s.storeStraySnapshot(entryID{9, 3}).ID, recordItems{unrestoredItem(replacing.ID)}
+			record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
+			record.ParseLines([]string{replacing.ID})
 			record.history.replacedSnapshot, record.history.replacingSnapshot = entryID{9, 3}, entryID{7, 3}
 			disk.snaps = slices.Insert(disk.snaps, 0, oldest)
 			return replacing.ID
@@ -320,9 +349,10 @@ func stageReceivingItsOwnSnapshot(t *testing.T) (*stage, leftoverDisk) {
 	return stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
 		disk := s.node("n1").disk
 		oldest := disk.snaps[0]
-		record.base, record.items = s.storeStraySnapshot(entryID{9, 3}).ID, recordItems{closingItem(entryID{9, 3})}
+		record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
+		record.ParseLines([]string{"closing 9@3"})
 		disk.snaps = slices.Insert(disk.snaps, 0, oldest)
-		return record.base
+		return record.BaseID
 	})
 }
 
@@ -347,10 +377,28 @@ func TestNothingFallsBackBehindTheCurrentSnapshotWhileACopyIsClosed(t *testing.T
 	}
 }
 
-func TestRefusalHoldsWhileACopyOfTheCurrentSnapshotIsClosed(t *testing.T) {
-	current, refused := &SnapshotMeta{ID: "current", Index: 10, Term: 6}, &SnapshotMeta{ID: "refused", Index: 11, Term: 6}
-	record := snapshotRecord{base: current.ID, items: append(refusalItems(refused), closingItem(lastEntryOf(current)))}
-	if usable, _, _ := record.usableAtStart([]*SnapshotMeta{refused, current}, 6); !slices.Equal(usable, []*SnapshotMeta{current}) {
-		t.Errorf("a start may use %d snapshots, and prefers %s", len(usable), usable[0].ID)
+// The server was idle, so its own snapshot has the last entry of the recovery's, and the lost members.
+func TestNothingFallsBackToTheMembersFromBeforeARecovery(t *testing.T) {
+	for _, isMetadataDamaged := range []bool{false, true} {
+		s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1", "cut n1")
+		n := s.node("n1")
+		conf, trans := s.conf(n.id), simTransport{n}
+		must(t, RecoverCluster(conf, new(journal), n.disk, n.disk, n.disk, trans, onlyN1))
+		d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, isMetadataDamaged}
+		var snaps SnapshotStore = d
+		if isMetadataDamaged {
+			snaps = damagedJournal{leftoverDisk: d}
+		}
+		if _, err := newNode(conf, new(journal), d, d, snaps, trans); err == nil {
+			t.Errorf("damaged metadata %v: the server starts", isMetadataDamaged)
+		}
+		if members, err := GetConfiguration(conf, nil, d, d, snaps, trans); err == nil {
+			t.Errorf("damaged metadata %v: GetConfiguration returns %v", isMetadataDamaged, members)
+		}
+		// Another recovery may use the old snapshot, and its entry then has the members.
+		must(t, RecoverCluster(conf, nil, d, d, snaps, trans, onlyN1))
+		if members, err := GetConfiguration(conf, nil, d, d, snaps, trans); err != nil || len(members.Servers) != 1 {
+			t.Errorf("damaged metadata %v: after a second recovery, GetConfiguration returns %v, %v", isMetadataDamaged, members, err)
+		}
 	}
 }

@@ -608,7 +608,7 @@ func TestStartRemovesRefusedSnapshots(t *testing.T) {
 		must(t, sink.Close())
 		ids = append(ids, sink.ID())
 	}
-	removeRefused(store, recordItems{unrestoredItem(ids[0]), refusedItem(ids[1])})
+	(&logBase{passedOver: ids[1:2]}).removePassedOver(store)
 	if left, err := store.List(); err != nil || len(left) != 1 || left[0].ID != ids[0] {
 		t.Errorf("the store has %d snapshots (%v), want only %s", len(left), err, ids[0])
 	}
@@ -1133,6 +1133,14 @@ func withoutDraw(t *testing.T, plan string, least uint64) string {
 	return fmt.Sprintf("term %d, %s", least, rest)
 }
 
+// replay gives fsm the state that the stores hold.
+func (d *offline) replay(t *testing.T, fsm FSM) error {
+	search, err := searchForRecovery(d, d, d.snaps(t))
+	must(t, err)
+	_, err = replay(fsm, search, hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) })
+	return err
+}
+
 // checkRecovered checks that the stores hold the planned state as a snapshot, and an empty log.
 func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
@@ -1147,7 +1155,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 		t.Errorf("%s: the log ends at %d, %v", name, last, err)
 	}
 	fsm := &linesFSM{}
-	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) }); err != nil || strings.Join(fsm.lines, " ") != lines {
+	if err := d.replay(t, fsm); err != nil || strings.Join(fsm.lines, " ") != lines {
 		t.Errorf("%s: the FSM restores %v, %v, want %s", name, fsm.lines, err, lines)
 	}
 }
@@ -1363,7 +1371,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 func (d *offline) checkHistory(t *testing.T, name, lines string) {
 	t.Helper()
 	fsm := &linesFSM{}
-	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) }); err != nil || strings.Join(fsm.lines, " ") != lines {
+	if err := d.replay(t, fsm); err != nil || strings.Join(fsm.lines, " ") != lines {
 		t.Errorf("%s: the FSM has %v, %v, want %s", name, fsm.lines, err, lines)
 	}
 }
@@ -1415,9 +1423,7 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&snapshotRecord{items: recordItems{unrestoredItem(list[0].ID)}}).save(d); err != nil {
-		t.Fatal(err)
-	}
+	storeRecord(t, d, "", list[0].ID)
 	before := d.whole(t)
 	err = RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, configOf("a"))
 	if err == nil || !strings.Contains(err.Error(), "wait until the snapshot is restored") || d.whole(t) != before {

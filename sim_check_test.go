@@ -115,7 +115,7 @@ func (d diskBook) setNumber(key string, v uint64) {
 }
 
 // closedSnapshot checks that a server never stores a snapshot whose term is higher than the current
-// term on its disk. Startup relies on the term being stored first; see historyFromSnapshots.
+// term on its disk. Startup relies on the term being stored first; see distrustFutureTerms.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)

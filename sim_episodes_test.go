@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/storage/logbase"
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
@@ -652,11 +653,11 @@ func (d *simDisk) usableSnapshot() (id entryID, isUnfinishedCopy bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte("refused ")) ||
 		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
-		u, _ := loadSnapshotRecord(d)
-		listed, _ := d.List()
-		if listed, _, isUnfinishedCopy = u.usableAtStart(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
-			meta = listed[0]
-		}
+		intact := d.copy() // it has no faults
+		intact.state = d.state
+		search, _ := searchStores(intact, intact, intact)
+		decision := logbase.Decide(search.facts)
+		meta, isUnfinishedCopy = search.metas[cmp.Or(decision.Use, decision.Foremost)], decision.DiscardsLog
 	} else if len(d.snaps) > 0 { // This is the usual case, and it avoids the slow parsing above.
 		meta = &d.snaps[len(d.snaps)-1].meta
 	}

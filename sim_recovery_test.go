@@ -94,7 +94,7 @@ func (h *rehearsal) mayRefuse() bool {
 	hasState, _ := HasExistingState(h.disk, h.disk, h.disk)
 	listed, _ := h.disk.List()
 	isFallback := func(meta *SnapshotMeta) bool {
-		return meta.ID == h.record.base && !h.record.has(meta) && h.record.history.replacedSnapshot.index == 0
+		return meta.ID == h.record.BaseID && !h.record.has(meta) && h.record.history.replacedSnapshot.index == 0
 	}
 	return !hasState || slices.ContainsFunc(listed, h.record.has) && (h.fsm == nil || !slices.ContainsFunc(listed, isFallback))
 }
@@ -167,4 +167,9 @@ func (c *checker) commitByRecovery(last entryID, term uint64) {
 	}
 	c.commitByRecovery(entryID{last.index - 1, f.prev}, term)
 	c.extend(*f, term)
+}
+
+// has reports whether a snapshot may be a stray.
+func (u *snapshotRecord) has(meta *SnapshotMeta) bool {
+	return u.HasStray(meta.ID, lastEntryOf(meta).entry())
 }

@@ -140,39 +140,6 @@ func TestUnreadableFlag(t *testing.T) {
 	}
 }
 
-func TestNeedlessUnfinishedSnapshots(t *testing.T) {
-	for name, tt := range map[string]struct {
-		whole       []uint64
-		first, last uint64
-		isNeeded    bool
-	}{
-		"the log continues the previous snapshot": {[]uint64{5}, 6, 10, false},
-		"the log is complete":                     {nil, 1, 12, false},
-		"a whole snapshot has the same entries":   {[]uint64{10}, 0, 0, false},
-		"the log is compacted further":            {[]uint64{5}, 7, 12, true},
-		"the previous snapshot is gone":           {nil, 6, 12, true},
-		"the log ends earlier":                    {[]uint64{5}, 1, 9, true},
-		"the log is lost":                         {[]uint64{5}, 0, 0, true},
-	} {
-		logs := NewInmemStore()
-		for i := tt.first; i > 0 && i <= tt.last; i++ {
-			must(t, logs.StoreLog(&Log{Index: i, Term: 1}))
-		}
-		list := []*SnapshotMeta{{ID: "half", Index: 10, Term: 1}}
-		for _, index := range tt.whole {
-			list = append(list, &SnapshotMeta{ID: "whole", Index: index, Term: 1})
-		}
-		want := list
-		if !tt.isNeeded {
-			want = list[1:]
-		}
-		u := unfinishedSnapshots{failed: recordItems{failedByIDItem(entryID{10, 1}, "half")}}
-		if got := u.withoutRedundant(list, logs); !slices.Equal(got, want) {
-			t.Errorf("%s: %d snapshots are left, want %d", name, len(got), len(want))
-		}
-	}
-}
-
 type storeHabits struct {
 	isBusy       bool // List and Open fail for a second after each Close
 	renames      bool // a snapshot gets a new ID with Close, or once the store is no longer busy

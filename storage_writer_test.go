@@ -1088,7 +1088,7 @@ func (b *batch) String() string {
 		parts = append(parts, fmt.Sprintf("promise=%v", b.longestPromise))
 	}
 	if b.unrestored != nil {
-		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.items))
+		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.linesOfFaults()))
 		if d := b.unrestored.history.disputed; d.index > 0 {
 			parts = append(parts, fmt.Sprintf("dispute=%v", d))
 		}

@@ -56,7 +56,7 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 # PART may also name one of these. Give a new part a job in .github/workflows/scheduled.yml.
 #
 #   upgrades  simulated upgrades of a service
-#   explore   the exhaustive search
+#   explore   the exhaustive search, and the model of a server's snapshots with a budget of 3
 #   timing    a living leader for SOAKHOURS, distant servers and slow disks
 #   crashes   the crash states and damaged files of each store
 #   snapshot  a snapshot of SOAKSNAPSHOT MiB
@@ -118,6 +118,7 @@ soak/upgrades:
 
 soak/explore:
 	$(MAKE) explore
+	$(call run_selected,-run 'TestModel$$' ./internal/storage/logbase -budget 3)
 
 soak/timing:
 	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))

@@ -1,0 +1,342 @@
+package logbase
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// A row describes a stopped server in words, and what is decided for it.
+//
+//   - record has the stored lines, separated by commas, after "base ID [E]" and "doubt" if those apply.
+//   - snapshots are "ID E", separated by commas, and may be followed by damaged, unfinished, failed,
+//     precedes, or members=LIST@INDEX.
+//   - log has entries, or ranges of them such as 1-5@2. A * marks a configuration.
+//   - other has the remaining facts; see setOther. The term is 9 unless it is given.
+type row struct {
+	rule, name                    string
+	record, snapshots, log, other string
+	want                          string
+}
+
+// Unless a row says otherwise, b is the base, and x is a stray.
+var decisions = []row{
+	{"base", "an empty server", "", "", "", "", "log alone"},
+	{"base", "the first snapshot is used", "base b 3@1", "own 7@1, b 3@1", "4-9@1", "", "restore own"},
+	{"base", "while a copy of it is being closed", "base b 9@3, closing 9@3", "b 9@3 failed, old 3@2", "4@2", "", "refuse short b 4@2"},
+	{"base", "in the record of an earlier release", "base b, closing 9@3", "b 9@3 failed, old 3@2", "4@2", "", "refuse short b 4@2"},
+	{"base", "under a new ID", "base b 5@1, listed 5@1 x, x, refused x", "new 5@1, old 3@1", "1-6@1", "", "restore new"},
+	{"base", "not a stray that has its ID", "base b 3@1, listed 7@1 b, b", "b 7@1 damaged, old 3@1", "4@1", "", "restore old"},
+	{"base", "not a refused copy", "base b 5@1, x, refused x", "x 5@1, b 5@1", "6@1", "", "restore b"},
+
+	{"pending", "a stored stray is used", "base b 3@1, x", "x 7@1, b 3@1", "4@1", "", "restore stray x"},
+	{"pending", "so is one that was being closed", "base b 3@1, closing 7@1", "x 7@1, b 3@1", "4@1", "", "restore stray x"},
+	{"pending", "the log need not reach it", "base b 3@1, x", "x 7@1 failed, b 3@1", "4@1", "", "restore b"},
+	{"pending", "under a new ID", "base b 3@1, listed 7@1 x, x", "new 7@1, b 3@1", "4@1", "", "restore stray new"},
+	{"pending", "the live state is not one that is known by its ID", "x", "live 7@1", "1-4@1", "kept", "keep live"},
+	{"pending", "an ID may have a blank", "base b 3@1, x y", "x_y 7@1 failed, b 3@1", "4@1", "", "restore b"},
+
+	{"dropped", "also while a copy is being closed", "base b 3@1, x, refused x, closing 7@1", "x 7@1, b 3@1", "4@1", "", "restore b"},
+	{"dropped", "not a later snapshot with its ID", "listed 7@1 x, x, refused x", "x 9@2", "1-9@2", "", "restore x"},
+
+	{"renamed", "the stray has a new ID", "base b 3@1, listed 7@1 x, x, refused x", "new 7@1, b 3@1", "4@2", "", "restore b"},
+	{"renamed", "an earlier copy of it", "base b 3@1, listed 7@1 x, x, refused x", "x 7@1, copy 7@1, b 3@1", "4@2", "", "restore b"},
+	{"renamed", "a later snapshot is trusted", "listed 7@1 x, x, refused x", "own 7@1, x 7@1", "1-7@1", "", "restore own"},
+
+	{"recovered", "hashicorp/raft has emptied the log", "base b 3@1, listed 7@1 x, x, refused x", "new 7@1, b 3@1", "", "", "restore stray new"},
+
+	{"copy", "the leader's log is being copied", "base own 9@3", "own 9@3", "6-8@2", "replacing copy=9", "restore own, no log"},
+	{"copy", "beside a dropped stray", "base own 9@3, x, refused x", "x 12@3, own 9@3", "6-8@2", "replacing copy=9", "restore own, no log"},
+	{"copy", "the leader's snapshot is being closed", "base own 9@3, closing 5@2", "own 9@3", "6-10@4", "replacing", "restore own, no log"},
+	{"copy", "after a refused attempt", "base own 9@3, x, refused x, closing 5@2", "own 9@3, x 5@2", "6-10@4", "replacing", "restore own, no log"},
+	{"copy", "beside an earlier copy of the leader's snapshot", "base own 9@3", "own 9@3, x 5@2", "6-8@2", "replacing copy=9", "restore own, no log"},
+	{"copy", "the store lists the live state", "base own 9@3, x", "live 9@3", "6-10@4", "replacing kept", "keep live, no log"},
+	{"copy", "so it did for an earlier release", "base own, x", "live 9@3", "6-10@4", "replacing kept", "keep live, no log"},
+	{"copy", "the operator has removed the server's own", "base own 9@3", "old 3@2", "", "replacing copy=9", "restore old"},
+
+	{"outlived", "the term has risen", "base own 9@3", "own 9@3", "10@5", "replacing copy=4", "restore own"},
+	{"outlived", "there is a newer snapshot", "base own 9@3", "new 12@3, own 9@3", "13@3", "replacing copy=9", "restore new"},
+
+	{"abandoned", "the leader's is stored", "base own 9@3, x", "own 9@3, x 5@2", "6-10@4", "replacing", "restore stray x"},
+	{"abandoned", "the log needs it already", "base own 9@3, x", "own 9@3, x 5@2 failed, old 3@2", "", "replacing", "refuse short x 3@2"},
+	{"abandoned", "it is restored", "base x 5@2", "own 9@3, x 5@2", "6-10@4", "replacing", "restore x"},
+	{"abandoned", "the store lists the live state", "base x 5@2", "live 7@2", "6-7@2", "replacing kept", "keep live"},
+	{"abandoned", "the store has lost the leader's", "base x 5@2", "own 9@3", "6-10@4", "replacing", "log alone"},
+	{"abandoned", "so it has after an earlier release", "base x", "own 9@3", "6-10@4", "replacing", "log alone"},
+	{"abandoned", "a newer one has displaced it", "base x, new", "new 12@3 failed, own 9@3", "6-10@4", "replacing", "refuse none works"},
+
+	{"passed", "the log has gone on", "base b 3@1, x, refused x", "x 7@1, b 3@1", "4-5@1", "", "restore b"},
+	{"passed", "there is no other snapshot", "x, refused x", "x 7@1", "1-5@1", "", "log alone"},
+	{"passed", "a pending one is in the log", "base b 3@1, x, refused x, y", "x 9@1, y 5@1", "4-5@1", "", "restore stray y"},
+
+	{"continued", "hashicorp/raft has left a gap", "x, refused x", "x 7@1", "1-2@1 8-9@1", "", "restore stray x"},
+	{"continued", "not if the base is as high", "base b 7@2, x, refused x", "x 7@1", "8-9@2", "", "refuse base removed x 9@2"},
+
+	{"stand-in", "the log is compacted", "x, refused x", "x 7@1", "4-5@1", "", "restore stray x"},
+	{"stand-in", "the log is empty", "base b 3@1, x, refused x", "x 7@1", "", "", "restore stray x"},
+	{"stand-in", "the log has its last entry", "base b 3@1, x, refused x", "x 7@1", "4-7@1 8@2", "", "restore stray x"},
+	{"stand-in", "not if a higher one is left", "base b 8@1, x, refused x", "x 5@2, own 6@1", "9@1", "", "restore own"},
+
+	{"contradicted", "the base is broken", "base b 7@2", "b 7@2 failed, backup 7@1", "8@2", "", "refuse none works"},
+	{"contradicted", "the store sorts by index", "base b 5@2", "backup 7@1, b 5@2", "8@2", "", "restore b"},
+	{"contradicted", "the base is damaged", "base b 7@2", "backup 7@1, b 7@2 damaged", "8@2", "", "log alone"},
+	{"contradicted", "not by a damaged one below it", "", "own 7@1, old 3@2 damaged", "8@2", "", "restore own"},
+
+	{"redundant", "the log continues the previous one", "", "half 10@1 unfinished, b 5@1", "6-10@1", "", "restore b"},
+	{"redundant", "the log is complete", "", "half 10@1 unfinished", "1-12@1", "", "log alone"},
+	{"redundant", "a complete one has the same entries", "", "half 10@1 unfinished, b 10@1", "", "", "restore b"},
+	{"redundant", "not if the log is compacted further", "", "half 10@1 unfinished, b 5@1", "7-12@1", "", "restore half"},
+	{"redundant", "not if the previous one is gone", "", "half 10@1 unfinished", "6-12@1", "", "restore half"},
+	{"redundant", "not if it is damaged", "", "half 10@1 unfinished, b 5@1 damaged", "6-12@1", "", "restore half"},
+	{"redundant", "not if the log ends earlier", "", "half 10@1 unfinished, b 5@1", "1-9@1", "", "restore half"},
+	{"redundant", "not if the log is lost", "", "half 10@1 unfinished, b 5@1", "", "", "restore half"},
+	{"redundant", "not if the FSM has the state", "", "half 10@1 unfinished, b 5@1", "6-10@1", "kept", "keep half"},
+
+	{"broken", "it has failed", "", "own 7@1 failed, b 3@1", "4-9@1", "", "restore b"},
+	{"broken", "it is damaged", "", "own 7@1 damaged, b 3@1", "4-9@1", "", "restore b"},
+
+	{"old members", "the recovery's has failed", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "", "", "refuse none works"},
+	{"old members", "its log was not deleted", "", "new 7@1 members=a@1 failed, old 3@1 members=abc@1", "4-7@1", "", "refuse none works"},
+	{"old members", "it is damaged", "base new", "old 7@1, new 7@1 damaged precedes", "", "", "refuse short old 0@0"},
+	{"old members", "not without a recovery", "base new", "old 7@1, new 7@1 damaged", "", "", "restore old"},
+	{"old members", "not if they are the same", "", "new 7@1 members=a@1 failed, old 7@1 members=a@1", "", "", "restore old"},
+	{"old members", "not if an entry has changed them", "", "new 7@1 members=a@5 failed, old 3@1 members=abc@1", "4-7@1", "", "restore old"},
+	{"old members", "not if the log has newer ones", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "8@5 9@5*", "", "restore old"},
+	{"old members", "not in a recovery", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "", "recovery", "restore old"},
+
+	{"short", "the log ends before the newest", "", "own 7@1 failed, b 3@1", "4-5@1", "", "refuse short own 5@1"},
+	{"short", "the log is another history's", "", "own 7@2 failed, b 3@1", "3@2 4-9@2", "", "refuse short own 3@1"},
+	{"short", "the store sorts by index", "", "backup 99@1, own 7@2", "8@2", "", "restore own"},
+	{"short", "the log alone", "", "own 7@1 damaged", "1-5@1", "", "refuse short own 5@1"},
+
+	{"held", "the FSM has the newest state", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=8@1", "restore b"},
+	{"held", "it has less", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=6@1", "refuse short own 5@1"},
+
+	{"lost term", "a start goes on", "", "own 7@1 failed, b 3@1", "", "term=0", "restore b"},
+	{"lost term", "not with nothing", "", "own 7@1 damaged", "", "term=0", "refuse short own 0@0"},
+	{"lost term", "a recovery does not", "", "own 7@1 failed, b 3@1", "", "term=0 recovery", "refuse short own 3@1"},
+
+	{"doubt", "there is none", "base b 3@1", "b 3@1", "4@1", "kept", "keep b"},
+	{"doubt", "a recovery restores anyway", "base b 3@1", "b 3@1", "4@1", "kept recovery", "restore b"},
+	{"doubt", "it is recorded", "base b 3@1, doubt, x", "b 3@1", "4@1", "kept", "restore b"},
+	{"doubt", "a stray is shown", "base b 3@1, closing 7@1", "x 7@1 failed, b 3@1", "4@1", "kept", "restore b"},
+	{"doubt", "the base was sent again", "base b 3@1, closing 3@1", "b 3@1", "4@1", "kept", "restore stray b"},
+	{"doubt", "the sink was never closed", "base b 3@1, closing 7@1", "b 3@1", "4@1", "kept", "keep b"},
+
+	{"spoilt", "a rollback was interrupted", "base b 3@1, x, refused x", "x 7@1, b 3@1", "4@1", "kept", "restore b"},
+	{"spoilt", "not by an older stray", "base b 9@2, x, refused x", "b 9@2, x 7@1", "", "kept", "keep b"},
+
+	{"none works", "a trusted one has failed", "", "own 7@1 failed", "1-9@1", "", "refuse none works"},
+	{"none works", "a stray has displaced the base", "base b 3@1, x", "x 7@1 failed", "", "", "refuse none works"},
+	{"none works", "a start does without a first stray", "x", "x 7@1 failed", "1-2@1", "", "log alone"},
+	{"none works", "a recovery does not", "x", "x 7@1 failed", "1-2@1", "recovery", "refuse none works"},
+
+	{"base removed", "the log has gone on", "base b 3@1, x, refused x", "x 7@1", "4-9@2", "", "refuse base removed x 9@2"},
+	{"base removed", "the base was newer", "base b 5@2, x, refused x", "x 7@1", "", "", "refuse base removed x 0@0"},
+
+	{"only stray", "it is damaged", "x", "x 7@1 damaged", "", "", "refuse only stray x"},
+	{"only stray", "not if there is a log", "x", "x 7@1 damaged", "1-2@1", "", "log alone"},
+	{"only stray", "not in a recovery", "x", "x 7@1 damaged", "", "recovery", "log alone"},
+
+	{"no reset", "the stray fails", "doubt, x", "x 7@1 failed", "1-2@1", "kept", "refuse no reset x"},
+	{"no reset", "an earlier release has stored no doubt", "x", "x 7@1 damaged", "1-2@1", "kept", "refuse no reset x"},
+	{"no reset", "a recovery has left the doubt", "doubt, x, refused x", "x 7@1 damaged", "1-2@1", "kept", "refuse no reset x"},
+	{"no reset", "the store hides the stray", "doubt, listed 7@1 x, x", "", "1-2@1", "kept", "refuse no reset x"},
+	{"no reset", "not if it was refused and deleted", "doubt, x", "", "1-2@1", "kept", "log alone"},
+	{"no reset", "not if it was refused", "x, refused x, closing 7@1", "x 7@1", "1-2@1", "kept", "log alone"},
+	{"no reset", "not a DurableFSM", "x", "x 7@1 damaged", "1-2@1", "durable", "log alone"},
+	{"no reset", "not one that may be durable", "x", "x 7@1 damaged", "1-2@1", "either recovery", "log alone"},
+	{"no reset", "unless it is recorded in doubt", "doubt, x", "x 7@1 damaged", "1-2@1", "either recovery", "refuse no reset x"},
+}
+
+func TestDecide(t *testing.T) {
+	for _, r := range decisions {
+		t.Run(r.rule+"/"+r.name, func(t *testing.T) {
+			if got := describe(Decide(r.facts(t))); got != r.want {
+				t.Errorf("%s, want %s", got, r.want)
+			}
+		})
+	}
+}
+
+// Each row names the snapshot that the server goes on from, and the record that it gets.
+func TestAfter(t *testing.T) {
+	for _, r := range []row{
+		{"b", "a stray is dropped", "base b 3@1, doubt, closing 7@1", "x 7@1, b 3@1", "4@1", "kept included", "base b 3@1, x, refused x"},
+		{"b", "under its new ID", "base b 3@1, listed 7@1 x, x", "y 7@1, b 3@1", "4@1", "", "base b 3@1, listed 7@1 x, x, refused x, listed 7@1 y, y, refused y"},
+		{"x", "the new base is no stray", "base b 3@1, listed 7@1 x, x", "x 7@1, b 3@1", "4@1", "", "base x 7@1"},
+		{"b", "a deleted stray is forgotten", "base b 3@1, x, refused x", "b 3@1", "4@1", "included", "base b 3@1"},
+		{"b", "a custom store may hide one", "base b 3@1, x", "b 3@1", "4@1", "", "base b 3@1, x, refused x"},
+		{"b", "but not a sink", "base b 3@1, closing 7@1", "b 3@1", "4@1", "", "base b 3@1"},
+		{"b", "an FSM that was set back stays in doubt", "doubt", "own 7@1 failed, b 3@1", "4-9@1", "kept", "base b 3@1, doubt"},
+		{"b", "a recovery with the FSM ends the doubt", "doubt", "b 3@1", "4@1", "kept recovery", "base b 3@1"},
+		{"b", "one without it notes the doubt", "x", "x 7@1 damaged, b 3@1", "4@1", "either recovery included", "base b 3@1, doubt, x, refused x"},
+	} {
+		f := r.facts(t)
+		base := f.Snapshots[slices.IndexFunc(f.Snapshots, func(s *Snapshot) bool { return s.ID == r.rule })]
+		if got := describeRecord(f.After(base.ID, base.End)); got != r.want {
+			t.Errorf("%s: the record is %q, want %q", r.name, got, r.want)
+		}
+	}
+}
+
+// An ordinary start reads no entry twice.
+func TestOrdinaryDecisionReadsNoEntry(t *testing.T) {
+	f := row{snapshots: "own 7@1, b 3@1"}.facts(t)
+	f.Log = Log{Last: 9} // a call of one of its functions would panic
+	if got := describe(Decide(f)); got != "restore own" {
+		t.Error(got)
+	}
+}
+
+func describe(d Decision) (text string) {
+	if r := d.Refusal; r != nil {
+		return "refuse " + map[Reason]string{
+			NoneWorks:     "none works",
+			OnlyCopy:      fmt.Sprintf("short %s %v", r.Snapshot, r.End),
+			BaseRemoved:   fmt.Sprintf("base removed %s %v", r.Snapshot, r.End),
+			OnlyStray:     "only stray " + r.Snapshot,
+			MayBeRestored: "no reset " + r.Snapshot,
+		}[r.Reason]
+	}
+	switch {
+	case d.Use == nil:
+		text = "log alone"
+	case !d.Restores:
+		text = "keep " + d.Use.ID
+	case d.IsStray:
+		text = "restore stray " + d.Use.ID
+	default:
+		text = "restore " + d.Use.ID
+	}
+	if d.DiscardsLog {
+		text += ", no log"
+	}
+	return text
+}
+
+func describeRecord(r Record) string {
+	parts := []string{fmt.Sprintf("base %s %v", r.BaseID, r.BaseEnd)}
+	if r.IsInDoubt {
+		parts = append(parts, "doubt")
+	}
+	return strings.Join(append(parts, r.Lines()...), ", ")
+}
+
+// --- Reading a row
+
+func (r row) facts(t *testing.T) Facts {
+	f := Facts{Record: parseRecord(t, r.record), Log: parseLog(t, r.log), Term: 9}
+	for text := range strings.SplitSeq(r.snapshots, ", ") {
+		if text != "" {
+			f.Snapshots = append(f.Snapshots, parseSnapshot(t, text))
+		}
+	}
+	for _, word := range strings.Fields(r.other) {
+		setOther(t, &f, word)
+	}
+	return f
+}
+
+func entry(t *testing.T, text string) Entry {
+	e, ok := ParseEntry(text)
+	if !ok {
+		t.Fatalf("%q is no entry", text)
+	}
+	return e
+}
+
+func number(t *testing.T, text string) uint64 {
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func parseRecord(t *testing.T, text string) (r Record) {
+	var lines []string
+	for line := range strings.SplitSeq(text, ", ") {
+		switch words := strings.Fields(line); {
+		case line == "doubt":
+			r.IsInDoubt = true
+		case strings.HasPrefix(line, "base "):
+			if r.BaseID = words[1]; len(words) > 2 {
+				r.BaseEnd = entry(t, words[2])
+			}
+		default:
+			lines = append(lines, line)
+		}
+	}
+	r.ParseLines(lines)
+	return r
+}
+
+// parseSnapshot takes an underscore in the ID for a blank.
+func parseSnapshot(t *testing.T, text string) *Snapshot {
+	words := strings.Fields(text)
+	has := func(word string) bool { return slices.Contains(words[2:], word) }
+	s := &Snapshot{ID: strings.ReplaceAll(words[0], "_", " "), End: entry(t, words[1]),
+		IsDamaged: has("damaged"), IsUnfinished: has("unfinished"), HasFailed: has("failed"), PrecedesRecovery: has("precedes")}
+	for _, word := range words {
+		if members, ok := strings.CutPrefix(word, "members="); ok {
+			list, index, _ := strings.Cut(members, "@")
+			s.Members, s.MembersIndex = list, number(t, index)
+		}
+	}
+	return s
+}
+
+func parseLog(t *testing.T, text string) (l Log) {
+	var first, configuration uint64
+	terms := map[uint64]uint64{}
+	for _, word := range strings.Fields(text) {
+		word, isConfiguration := strings.CutSuffix(word, "*")
+		from, to, isRange := strings.Cut(word, "-")
+		if !isRange {
+			from, _, _ = strings.Cut(word, "@")
+			to = word
+		}
+		last := entry(t, to)
+		for index := number(t, from); index <= last.Index; index++ {
+			terms[index], l.Last = last.Term, index
+			if first == 0 {
+				first = index
+			}
+		}
+		if isConfiguration {
+			configuration = last.Index
+		}
+	}
+	l.First = func() uint64 { return first }
+	l.TermAt = func(index uint64) uint64 { return terms[index] }
+	l.HasConfigurationAfter = func(index uint64) bool { return configuration > index }
+	return l
+}
+
+func setOther(t *testing.T, f *Facts, word string) {
+	switch key, value, _ := strings.Cut(word, "="); key {
+	case "kept":
+		f.FSM = Kept
+	case "durable":
+		f.FSM = Durable
+	case "either":
+		f.FSM = KeptOrDurable
+	case "recovery":
+		f.IsRecovery = true
+	case "included":
+		f.IsIncludedStore = true
+	case "held":
+		f.Held = entry(t, value)
+	case "term":
+		f.Term = number(t, value)
+	case "replacing":
+		f.Replacement = Replacement{Replaced: Entry{9, 3}, Replacing: Entry{5, 2}}
+	case "copy":
+		f.Replacement.CopyTerm = number(t, value)
+	default:
+		t.Fatalf("unknown word %q", word)
+	}
+}

@@ -1,0 +1,72 @@
+// Package logbase answers one question about a stopped server: which stored snapshot does its log
+// continue, and must its FSM restore that snapshot? Every start, recovery and tool asks [Decide].
+// The package sees no node and no store.
+//
+// Ordinarily the answer is the first snapshot that the store lists. But the paper treats storing a
+// snapshot and loading it as one step, and here they are two, of which the second can fail. Suppose
+// that B stores its leader's snapshot, and its FSM refuses that. B goes on with its old log, and
+// acknowledges more entries. If a start then used the snapshot, it would discard them.
+//
+// # Strays
+//
+// A stray is a stored snapshot from a leader or a user that the log does not continue. The [Record]
+// names the strays, and the base, which is the snapshot that the log did continue. A stray is
+// pending while it is on its way into the FSM, and dropped once the server has gone on without it.
+// All other snapshots are trusted: the server's own, which are recorded nowhere, and those of
+// hashicorp/raft, which keeps no record.
+//
+// # Invariants
+//
+//  1. A stray is recorded before the store can list it, and as dropped before any entry that was
+//     accepted without it. The node calls [Record.Settle] before each write.
+//  2. A dropped stray never replaces a log that is more up to date.
+//  3. The chosen snapshot and its log reach the newest snapshot that the server may have
+//     acknowledged.
+//  4. An FSM that keeps its state is in doubt from before a restore until that has ended. A start
+//     applies no entry to a state that is in doubt.
+//
+// # Decisions
+//
+// Each rule has rows under its name in TestDecide. First each snapshot gets its role:
+//
+//	base         The base is trusted, even under a new ID, or while a copy of it is a stray.
+//	pending      A snapshot that is recorded as closing or stored is pending.
+//	dropped      A snapshot that is recorded as dropped is dropped.
+//	renamed      So is another with its last entry, unless the store lists that before the stray.
+//	recovered    With an empty log that other one may be a recovery's, so it is pending.
+//
+// A state replacement (R39) then decides which log and which snapshots count:
+//
+//	copy         Until the leader's snapshot is stored, the log is an unfinished copy, and counts as empty.
+//	outlived     But the log is kept if hashicorp/raft has run since.
+//	abandoned    Once that snapshot is stored, those of the former history don't count.
+//
+// The first snapshot in the store's order is used that none of these rules passes over:
+//
+//	passed       It is dropped. Two rules make an exception:
+//	continued      The log begins right after it, because hashicorp/raft has used it.
+//	stand-in       The store has removed the base, and the stray costs no entry.
+//	contradicted The server has reached a later term at or below its index.
+//	redundant    It is unfinished, and an older snapshot and the log have the same entries.
+//	broken       It is damaged, or the caller has tried it in vain.
+//	old members  It precedes a recovery whose own snapshot is broken. A recovery may use it.
+//	short        It and the log don't reach the newest snapshot. Two rules make an exception:
+//	held           A DurableFSM that is being recovered reaches that snapshot itself.
+//	lost term      The StableStore is empty at a start, so the log may be in memory too.
+//
+// The FSM restores that snapshot, unless it keeps its state, and the server is starting. Even then
+// it does so in two cases:
+//
+//	doubt        The record has the FSM in doubt, or the store shows a stray that was on its way.
+//	spoilt       The store shows a dropped stray that is no older, whose restore may have failed halfway.
+//
+// If no snapshot is left, the log must do alone. The first of these rules refuses that:
+//
+//	short        A snapshot that works is too short, or the log alone is ([OnlyCopy]).
+//	none works   A snapshot has failed that the log may need, or any in a recovery ([NoneWorks]).
+//	base removed Only a dropped stray is left, and it lacks entries of the log ([BaseRemoved]).
+//	only stray   A start would drop a damaged stray, and the log is empty ([OnlyStray]).
+//	no reset     The FSM keeps its state, and may hold a part of a stray ([MayBeRestored]).
+//
+// A server that goes on drops all other strays; see [Facts.After].
+package logbase

@@ -1,0 +1,77 @@
+package logbase
+
+// Refusal says why a server can't go on.
+type Refusal struct {
+	Reason   Reason
+	Snapshot string // the ID of the snapshot that the reason speaks of
+	End      Entry  // for OnlyCopy and BaseRemoved, where the server's history ends without it
+}
+
+// Reason is a kind of refusal.
+type Reason uint8
+
+const (
+	NoneWorks     Reason = iota + 1 // the log may need a snapshot, and all have failed
+	OnlyCopy                        // the snapshot can't be used, and nothing else has its data
+	BaseRemoved                     // only this dropped stray is left, and it lacks entries of the log
+	OnlyStray                       // this stray is damaged, and the server has nothing else
+	MayBeRestored                   // the FSM may hold a part of this stray, and no snapshot can reset it
+)
+
+// refusalOfLogAlone returns why a server can't go on without a snapshot, or nil if it can. None of
+// the candidates that are workable reaches the newest snapshot.
+func (v *view) refusalOfLogAlone(candidates, workable list, newest *Snapshot) *Refusal {
+	if len(workable) > 0 {
+		return &Refusal{OnlyCopy, newest.ID, v.Log.endAfter(workable[0].End)}
+	}
+	if s := candidates.first(v.isMissed); s.Snapshot != nil {
+		return &Refusal{Reason: NoneWorks, Snapshot: s.ID}
+	}
+	if s := v.current.first(v.cannotStandIn); s.Snapshot != nil {
+		return &Refusal{BaseRemoved, s.ID, v.Log.end()}
+	}
+	if !v.reaches(Entry{}, newest) {
+		return &Refusal{OnlyCopy, newest.ID, v.Log.endAfter(Entry{})}
+	}
+	if s := candidates.first(v.isAllThereIs); s.Snapshot != nil {
+		return &Refusal{Reason: OnlyStray, Snapshot: s.ID}
+	}
+	if id, ok := v.strayInKeptState(); ok {
+		return &Refusal{Reason: MayBeRestored, Snapshot: id}
+	}
+	return nil
+}
+
+// isMissed reports whether a snapshot has failed that the server can't do without. A start can do
+// without a stray if the log has never continued a snapshot, since the FSM can then wait for another.
+// A recovery can't, because the failure may have spoilt its FSM.
+func (v *view) isMissed(s shown) bool {
+	return s.HasFailed && (v.isReached(s) || v.BaseID != "" || v.IsRecovery)
+}
+
+func (v *view) cannotStandIn(s shown) bool { return v.isPassedOver(s) && v.isInPlaceOfBase(s) }
+
+// isAllThereIs reports whether a snapshot is a damaged stray of a starting server with an empty log.
+// The start would drop that stray, and the included stores then delete it.
+func (v *view) isAllThereIs(s shown) bool {
+	return s.IsDamaged && s.role == pending && v.Log.Last == 0 && !v.IsRecovery
+}
+
+// strayInKeptState returns the ID of a stray that an FSM with a state of its own may hold.
+func (v *view) strayInKeptState() (id string, ok bool) {
+	isKept := v.FSM == Kept || v.FSM == KeptOrDurable && v.IsInDoubt // only a kept FSM is recorded in doubt
+	if !isKept || !v.mayHoldStray() {
+		return "", false
+	}
+	if s := v.all.first(func(s shown) bool { return s.role != trusted }); s.Snapshot != nil {
+		return s.ID, true
+	}
+	// A custom store may be hiding it. One that is known by its ID was deleted after the FSM had
+	// refused it, and the server would have gone on.
+	for _, x := range v.Strays {
+		if x.State == Stored && !x.IsKnownByID {
+			return x.ID, true
+		}
+	}
+	return "", false
+}

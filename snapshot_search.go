@@ -1,0 +1,269 @@
+package raft
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/storage/logbase"
+)
+
+// This file finds the snapshot that a stopped server's log continues, for a start, a recovery or a
+// tool. It gathers the facts from the stores, lets package logbase decide, and tries that choice.
+
+// baseSearch is one such search.
+type baseSearch struct {
+	record     snapshotRecord // as it is stored
+	logs       LogStore       // after choose, an empty one in place of an unfinished copy
+	snaps      *watchedSnapshots
+	unfinished *unfinishedSnapshots
+	durable    DurableFSM // nil unless the caller has such an FSM
+
+	listed []*SnapshotMeta
+	facts  logbase.Facts
+	metas  map[*logbase.Snapshot]*SnapshotMeta
+	logErr error // the first failure to read the log for a decision
+
+	// The results of choose.
+	decision logbase.Decision
+	failure  error   // why the first snapshot has failed, if one has
+	held     entryID // the last entry of a DurableFSM that keeps its state
+}
+
+// keepsUnknownState reports whether fsm has a state of its own, and does not say which entries that
+// state has.
+func keepsUnknownState(conf *Config, fsm FSM) bool {
+	_, isDurable := fsm.(DurableFSM)
+	return conf.NoSnapshotRestoreOnStart && !isDurable
+}
+
+// setFSM tells the search the kind of FSM. fsm is nil if the caller has none.
+func (s *baseSearch) setFSM(conf *Config, fsm FSM) {
+	s.durable, _ = fsm.(DurableFSM)
+	switch {
+	case s.durable != nil:
+		s.facts.FSM = logbase.Durable
+	case conf.NoSnapshotRestoreOnStart && fsm == nil:
+		s.facts.FSM = logbase.KeptOrDurable
+	case conf.NoSnapshotRestoreOnStart:
+		s.facts.FSM = logbase.Kept
+	}
+}
+
+// --- Gathering the facts
+
+// searchStores begins the search of a recovery or a tool. stable may be nil.
+func searchStores(logs LogStore, stable StableStore, snaps SnapshotStore) (*baseSearch, error) {
+	unfinished := &unfinishedSnapshots{store: snaps}
+	if stable == nil {
+		return newBaseSearch(logs, snapshotRecord{}, 0, unfinished)
+	}
+	term, err := keysOf(stable).Term()
+	if err != nil {
+		return nil, fmt.Errorf("failed to read current term: %w", err)
+	}
+	return newBaseSearch(logs, optionalSnapshotRecord(stable), term, unfinished)
+}
+
+// newBaseSearch gathers the facts, and loads the recorded failures of Persist into unfinished, whose
+// store it searches.
+func newBaseSearch(logs LogStore, record snapshotRecord, term uint64, unfinished *unfinishedSnapshots) (*baseSearch, error) {
+	s := &baseSearch{record: record, logs: logs, snaps: &watchedSnapshots{SnapshotStore: unfinished.store}, unfinished: unfinished}
+	s.facts = logbase.Facts{Record: record.Record, Term: term, Replacement: record.history.replacement(), IsIncludedStore: isBuiltinStore(unfinished.store)}
+	if err := s.describeLog(logs); err != nil {
+		return nil, err
+	}
+	if err := s.list(); err != nil {
+		return nil, fmt.Errorf("failed to list snapshots: %w", err)
+	}
+	s.metas = map[*logbase.Snapshot]*SnapshotMeta{}
+	for i, meta := range withDamaged(s.listed, unfinished.store) {
+		s.describeSnapshot(meta, i >= len(s.listed))
+	}
+	return s, nil
+}
+
+func (s *baseSearch) describeLog(logs LogStore) (err error) {
+	l := &s.facts.Log
+	if l.Last, err = logs.LastIndex(); err != nil {
+		return fmt.Errorf("failed to find last log: %w", err)
+	}
+	l.First = func() uint64 {
+		first, err := logs.FirstIndex()
+		if err != nil {
+			s.logErr = cmp.Or(s.logErr, fmt.Errorf("failed to find first log: %w", err))
+		}
+		return first
+	}
+	read := func(index uint64) *Log {
+		e, err := getLog(logs, index)
+		if err != nil && !isNotFound(err) {
+			s.logErr = cmp.Or(s.logErr, err)
+		}
+		return cmp.Or(e, new(Log))
+	}
+	l.TermAt = func(index uint64) uint64 { return read(index).Term }
+	l.HasConfigurationAfter = func(index uint64) bool {
+		for i := max(index+1, l.First()); i <= l.Last && s.logErr == nil; i++ {
+			if read(i).Type == LogConfiguration {
+				return true
+			}
+		}
+		return false
+	}
+	return nil
+}
+
+// list sets s.listed. A store may list only its newest snapshot, which hides the base. So the base
+// is added if it still opens, and all listed snapshots are strays or unfinished.
+func (s *baseSearch) list() (err error) {
+	store, base := s.unfinished.store, s.record.BaseID
+	s.listed, err = listSnapshots(store)
+	if err != nil && s.record.hasFaults() { // the store may still be merging what it has received
+		s.listed, err = listWithRetries(store, nil)
+	}
+	if err != nil {
+		return err
+	}
+	s.unfinished.load(s.failures(), s.listed)
+	s.listed = s.unfinished.withBaseIfHidden(s.listed, base, func(meta *SnapshotMeta) bool {
+		return !s.record.HasStray(meta.ID, lastEntryOf(meta).entry())
+	})
+	return nil
+}
+
+// failures returns the recorded failures of Persist that still hold. One that covers all snapshots
+// at an entry ends with an empty log, which is all that the RecoverCluster of hashicorp/raft leaves
+// to show that it has written a good one there.
+func (s *baseSearch) failures() recordItems {
+	return s.record.items.without(func(item recordItem) bool { return item.kind == kindFailedAtEntry && s.facts.Log.Last == 0 })
+}
+
+func (s *baseSearch) describeSnapshot(meta *SnapshotMeta, isDamaged bool) {
+	shown := &logbase.Snapshot{
+		ID: meta.ID, End: lastEntryOf(meta).entry(), MembersIndex: meta.ConfigurationIndex,
+		PrecedesRecovery: hasJumped(lastEntryOf(meta), s.facts.Term),
+		IsDamaged:        isDamaged,
+		IsUnfinished:     !isDamaged && s.unfinished.has(meta),
+	}
+	if servers := meta.Configuration.Servers; len(servers) > 0 {
+		shown.Members = fmt.Sprint(servers)
+	}
+	s.facts.Snapshots, s.metas[shown] = append(s.facts.Snapshots, shown), meta
+}
+
+// --- Trying the choice
+
+// choose returns the snapshot that the log continues, or nil if it needs none. If the FSM lacks that
+// snapshot's state, choose calls restore, which returns the metadata that the store has opened. If
+// that fails, choose goes on to another snapshot.
+func (s *baseSearch) choose(logger hclog.Logger, restore func(listed *SnapshotMeta) (*SnapshotMeta, error)) (*SnapshotMeta, error) {
+	for {
+		if err := s.decide(); err != nil {
+			return nil, err
+		}
+		listed := s.metas[s.decision.Use]
+		if !s.decision.Restores {
+			return listed, nil // use the listed metadata: opening a snapshot may be expensive
+		}
+		opened, err := restore(listed)
+		if err == nil {
+			return opened, nil
+		}
+		noteUnusable(logger, listed, err)
+		s.decision.Use.HasFailed, s.failure = true, cmp.Or(s.failure, err)
+	}
+}
+
+// decide sets s.decision. A DurableFSM restores the chosen snapshot only if it has to (R27).
+func (s *baseSearch) decide() error {
+	s.decision = logbase.Decide(s.facts)
+	if err := cmp.Or(s.logErr, s.refusal()); err != nil {
+		return err
+	}
+	if s.decision.DiscardsLog {
+		s.logs = new(InmemStore)
+	}
+	if s.durable == nil {
+		return nil
+	}
+	p, err := findStart(s.durable, s.logs, lastEntryOrZero(s.metas[s.decision.Use]))
+	switch {
+	case err != nil:
+		return err
+	case p.resumption() == isForeign:
+		return p.foreign()
+	case p.resumption() != restores:
+		s.decision.Restores, s.held = false, p.held
+	}
+	return nil
+}
+
+// opening returns a function for choose that opens a snapshot, and gives it to use.
+func (s *baseSearch) opening(use restoreFunc) func(*SnapshotMeta) (*SnapshotMeta, error) {
+	return func(listed *SnapshotMeta) (*SnapshotMeta, error) { return useSnapshot(s.snaps, listed.ID, use) }
+}
+
+// restoreNothing is for a caller that only needs to know whether a snapshot opens.
+func restoreNothing(*SnapshotMeta, io.ReadCloser) error { return nil }
+
+// after returns the record of a server that goes on from a snapshot, which may be nil.
+func (s *baseSearch) after(base *SnapshotMeta) logbase.Record {
+	if base == nil {
+		return s.facts.After("", logbase.Entry{})
+	}
+	return s.facts.After(base.ID, lastEntryOf(base).entry())
+}
+
+// straysIn returns the IDs of the shown snapshots that are strays in a record.
+func (s *baseSearch) straysIn(record logbase.Record) (ids []string) {
+	for _, shown := range s.facts.Snapshots {
+		if slices.ContainsFunc(record.Strays, func(x logbase.Stray) bool { return x.ID == shown.ID }) && shown.ID != record.BaseID {
+			ids = append(ids, shown.ID)
+		}
+	}
+	return ids
+}
+
+// --- Refusals
+
+var (
+	// errNoUsableSnapshot reports that the store has snapshots but none can be used. Continuing
+	// without one would lose their data.
+	errNoUsableSnapshot = errors.New("failed to load any existing snapshots")
+
+	// errOnlyCopy means that the log ends before a snapshot that is not usable.
+	errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
+
+	// errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.
+	errCurrentSnapshotRemoved = errors.New("the snapshot store has removed snapshot")
+
+	errMayBeRestored = errors.New("can't be used, but the FSM may have restored all or part of it, so don't delete it: " +
+		"correct the logged cause and try again, or keep a copy of this server's files, and then start or recover the server " +
+		"with an empty FSM and without NoSnapshotRestoreOnStart, each time, until it applies entries again")
+)
+
+// refusal puts the decision's refusal, if any, into words.
+func (s *baseSearch) refusal() error {
+	switch r := s.decision.Refusal; {
+	case r == nil:
+		return nil
+	case r.Reason == logbase.NoneWorks:
+		return fmt.Errorf("%w: %w", errNoUsableSnapshot, s.failure)
+	case r.Reason == logbase.OnlyStray:
+		return fmt.Errorf("snapshot %s %w; %s", r.Snapshot, errOnlyCopy, remedy)
+	case r.Reason == logbase.OnlyCopy && s.facts.IsRecovery:
+		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
+			"to recover without that data, remove the snapshot from the snapshot store", r.Snapshot, errOnlyCopy, r.End.Index)
+	case r.Reason == logbase.OnlyCopy:
+		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", r.Snapshot, errOnlyCopy, r.End.Index, remedy)
+	case r.Reason == logbase.BaseRemoved:
+		return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has refused and which lacks entry %v; "+
+			"let the store retain more snapshots, and %s", errCurrentSnapshotRemoved, s.record.BaseID, r.Snapshot, r.End, remedy)
+	default:
+		return fmt.Errorf("snapshot %s %w", r.Snapshot, errMayBeRestored)
+	}
+}
