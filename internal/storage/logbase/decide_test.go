@@ -145,6 +145,7 @@ var decisions = []row{
 	{"no reset", "a recovery has left the doubt", "doubt, x, refused x", "x 7@1 damaged", "1-2@1", "kept", "refuse no reset x"},
 	{"no reset", "the store hides the stray", "doubt, listed 7@1 x, x", "", "1-2@1", "kept", "refuse no reset x"},
 	{"no reset", "not if it was refused and deleted", "doubt, x", "", "1-2@1", "kept", "log alone"},
+	{"no reset", "not if another has displaced it", "doubt, listed 9@1 y, y, refused y, listed 7@2 x, x", "y 9@1", "1-2@1", "kept", "log alone"},
 	{"no reset", "not if it was refused", "x, refused x, closing 7@1", "x 7@1", "1-2@1", "kept", "log alone"},
 	{"no reset", "not a DurableFSM", "x", "x 7@1 damaged", "1-2@1", "durable", "log alone"},
 	{"no reset", "not one that may be durable", "x", "x 7@1 damaged", "1-2@1", "either recovery", "log alone"},

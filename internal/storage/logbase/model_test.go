@@ -50,6 +50,10 @@ var limits = []limit{
 		hasBackupLast := len(listed) == 2 && listed[1].end.Term < listed[0].end.Term
 		return w.store == byIndex && hasBackupLast && (fault == losesEntry || fault == mixesHistories)
 	}},
+	{"a store hides a first snapshot that a kept FSM was restoring, and lists a refused one", func(w *world, fault string) bool {
+		hasBoth := len(w.list()) == 2 && strings.Contains(w.stored.lines, "refused")
+		return w.store == unique && hasBoth && w.stored.isInDoubt && w.stored.baseID == "" && fault == hasAnotherState
+	}},
 	{"a kept FSM restores a first snapshot under a refused ID, and the record can't be written", func(w *world, fault string) bool {
 		reusesID := w.store == named || w.store == fixed
 		isUnrecorded := strings.Contains(w.stored.lines, "closing") && strings.Contains(w.stored.lines, "refused")

@@ -1,5 +1,7 @@
 package logbase
 
+import "slices"
+
 // Refusal says why a server can't go on.
 type Refusal struct {
 	Reason   Reason
@@ -63,15 +65,16 @@ func (v *view) strayInKeptState() (id string, ok bool) {
 	if !isKept || !v.mayHoldStray() {
 		return "", false
 	}
-	if s := v.all.first(func(s shown) bool { return s.role != trusted }); s.Snapshot != nil {
+	// Ordinarily the stray is pending. If none is recorded as stored, a recovery has dropped it.
+	stored := slices.IndexFunc(v.Strays, func(x Stray) bool { return x.State == Stored })
+	isSuspect := func(s shown) bool { return s.role == pending || s.role == dropped && stored < 0 }
+	if s := v.all.first(isSuspect); s.Snapshot != nil {
 		return s.ID, true
 	}
-	// A custom store may be hiding it. One that is known by its ID was deleted after the FSM had
-	// refused it, and the server would have gone on.
-	for _, x := range v.Strays {
-		if x.State == Stored && !x.IsKnownByID {
-			return x.ID, true
-		}
+	// A custom store that lists nothing may be hiding it. Otherwise it was deleted after its restore
+	// had failed, and the server would have gone on.
+	if stored >= 0 && len(v.all) == 0 && !v.Strays[stored].IsKnownByID {
+		return v.Strays[stored].ID, true
 	}
 	return "", false
 }
