@@ -37,9 +37,10 @@ import (
 //     to be committed. B is the last committed entry, if a leader contradicts it. While an older
 //     snapshot of the leader replaces the current one, C and D are the last entries of the current
 //     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of the leader's,
-//     unless the stored term has risen above N. The line may go on with "base E DOUBT": the last
-//     entry of the current snapshot, and whether an FSM that keeps its state is in doubt. Releases
-//     up to 14 ignore that part, and drop it with their first write.
+//     unless the stored term has risen above N. The line may go on with "base E FORCED DOUBT": the
+//     last entry of the current snapshot, whether a recovery has made that with new members, and
+//     whether an FSM that keeps its state is in doubt. Releases up to 14 ignore that part, and drop
+//     it with their first write.
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
 //     NoSnapshotRestoreOnStart may have applied them, and needs a snapshot.
 //   - "blank E": a recovery has made this snapshot of a server without data. Releases 6 and 7 keep
@@ -258,7 +259,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 // These are the formats of the lines that hold the historyRecord.
 const (
 	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
-	baseFormat      = " base %d@%d %t" // continues that line
+	baseFormat      = " base %d@%d %t %t" // continues that line
 	abandonedFormat = "abandoned %d"
 	noDataFormat    = "blank %d@%d"
 )
@@ -267,8 +268,8 @@ const (
 func (u *snapshotRecord) save(s StableStore) error {
 	lines := append([]string{u.BaseID}, u.linesOfFaults()...)
 	var base string
-	if len(u.Strays) > 0 || u.IsInDoubt || u.history.replacedSnapshot.index > 0 { // otherwise no decision needs it
-		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.IsInDoubt)
+	if len(u.Strays) > 0 || u.IsInDoubt || u.HasForcedBase || u.history.replacedSnapshot.index > 0 { // otherwise no decision needs it
+		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.HasForcedBase, u.IsInDoubt)
 	}
 	if m := u.history; m != (historyRecord{}) || base != "" {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
@@ -300,7 +301,7 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 		return snapshotRecord{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
 	}
 	lines := strings.Split(string(rec), "\n")
-	u := snapshotRecord{Record: logbase.Record{BaseID: lines[0]}}
+	u := snapshotRecord{Record: logbase.Record{BaseID: lines[0], MayOmitDoubt: true}}
 	var others []string
 	for _, line := range lines[1:] {
 		var m historyRecord
@@ -308,7 +309,8 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.unfinishedCopyTerm); err == nil {
 			u.history = m
 			if i := strings.Index(line, " base "); i >= 0 {
-				_, _ = fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.IsInDoubt) // what it can't read stays zero
+				_, err := fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.HasForcedBase, &u.IsInDoubt)
+				u.MayOmitDoubt = err != nil
 			}
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
 			u.history.abandonedFrom = m.abandonedFrom

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/storage/logbase"
 )
 
 // This file writes a new cluster's first configuration, on a stopped or a running server, and reads
@@ -109,7 +110,7 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 	if err := ValidateConfig(conf); err != nil {
 		return Configuration{}, err
 	}
-	search, err := searchStores(logs, stable, snaps)
+	search, err := searchStores(logbase.ToInspect, logs, stable, snaps)
 	if err != nil {
 		return Configuration{}, err
 	}
@@ -121,7 +122,7 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 	own := *conf // copied, because Config.logger may set LogOutput
 	meta, err := search.choose(own.logger(), try)
 	if err != nil {
-		return Configuration{}, err
+		return Configuration{}, search.snaps.explain(err)
 	}
 	h, err := readHistory(meta, search.logs, trans, own.logger())
 	return h.configuration.config, err

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/codec/serverlist"
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/storage/logbase"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
@@ -60,7 +61,7 @@ type RecoveryPlan struct {
 // from and the configuration that it would replace, and changes nothing. It fails if damage to the
 // stores, such as a missing entry, would make RecoverCluster fail.
 func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport) (RecoveryPlan, error) {
-	search, err := searchForRecovery(logs, stable, snaps)
+	search, err := searchStores(logbase.ToRecover, logs, stable, snaps)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
@@ -152,7 +153,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if !exists {
 		return errors.New("refused to recover cluster with no initial state, this is probably an operator error")
 	}
-	search, err := searchForRecovery(logs, stable, snaps)
+	search, err := searchStores(logbase.ToRecover, logs, stable, snaps)
 	if err != nil {
 		return err
 	}
@@ -195,7 +196,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if hasNoData {
 		history.noDataSnapshot = last
 	}
-	if err := search.recordRecovery(stable, &SnapshotMeta{ID: snapshot, Index: last.index, Term: last.term}, history); err != nil {
+	if err := search.recordRecovery(stable, &SnapshotMeta{ID: snapshot, Index: last.index, Term: last.term, Configuration: configuration}, history); err != nil {
 		return fmt.Errorf("failed to record the recovery's snapshot, and the log is kept: %w", err)
 	}
 	if err := admitWithoutLeader(stable); err != nil {

@@ -3,6 +3,9 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/storage/logbase"
 )
 
 // This file corrects the snapshotRecord during a recovery, so that the next start uses the
@@ -11,15 +14,6 @@ import (
 // A recovery passes over a stray that it can't list, open or restore. The next start would try that
 // snapshot again, perhaps with success, and come up with the old members. So the recovery records
 // it as dropped.
-
-// searchForRecovery begins a recovery's search for the snapshot to go on from.
-func searchForRecovery(logs LogStore, stable StableStore, snaps SnapshotStore) (*baseSearch, error) {
-	s, err := searchStores(logs, stable, snaps)
-	if err == nil {
-		s.facts.IsRecovery = true
-	}
-	return s, err
-}
 
 // discardUnfinishedCopy deletes an unfinished copy of a leader's log, as a start would, and clears
 // its record, or the next start would discard the entries that follow. Call it once the server's
@@ -44,21 +38,23 @@ func (s *baseSearch) recordRecovery(stable StableStore, recovered *SnapshotMeta,
 		old = latest
 	}
 	record := snapshotRecord{history: history}
-	record.Adopt(recovered.ID, lastEntryOf(recovered).entry())
+	last := lastEntryOf(recovered)
+	record.Adopt(recovered.ID, last.entry())
 	if old.hasFaults() {
 		// Search again, because writing the snapshot may have renamed or removed others.
 		old.BaseID, old.BaseEnd = record.BaseID, record.BaseEnd
-		now, err := newBaseSearch(s.logs, old, s.facts.Term, s.unfinished)
+		now, err := newBaseSearch(s.facts, s.logs, old, s.unfinished)
 		if err != nil {
 			return err
 		}
-		now.facts.IsRecovery, now.facts.FSM = true, s.facts.FSM
-		record.Record, record.items = now.after(recovered), old.items.withoutFailure(lastEntryOf(recovered), recovered.ID)
-		if strays := now.straysIn(record.Record); len(strays) > 0 && len(snapshotsEndingAt(now.listed, lastEntryOf(recovered))) == 0 {
+		record.Record, record.items = now.facts.After(recovered.ID, last.entry()), old.items.withoutFailure(last, recovered.ID)
+		if strays := now.straysIn(record.Record); len(strays) > 0 && len(snapshotsEndingAt(now.listed, last)) == 0 {
 			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
 				"remove that one from the store, and repeat the recovery", strays[0])
 		}
 	}
+	members := membersOf(recovered.Configuration)
+	record.HasForcedBase = slices.ContainsFunc(s.facts.Snapshots, func(old *logbase.Snapshot) bool { return old.Members != "" && old.Members != members })
 	mayMislead := old.hasFaults() || old.history.replacedSnapshot.index > 0
 	if err := record.save(stable); mayMislead {
 		return err
@@ -77,7 +73,7 @@ func (s *baseSearch) recordRecoveryInLog(stable StableStore) error {
 		return errors.New("the StableStore has failed to read its record of snapshots; repeat the recovery")
 	}
 	// Once the log has the recovery's entry, a start can no longer tell which failures have ended.
-	record := snapshotRecord{s.after(s.metas[s.decision.Use]), s.failures(), stored.history}
+	record := snapshotRecord{s.facts.AfterRecoveryWithoutFSM(s.decision.Use), s.failures(), stored.history}
 	if !record.differsFrom(stored) {
 		return nil
 	}

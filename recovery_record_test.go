@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -182,7 +183,7 @@ func stageWithKeptState(t *testing.T) (*stage, leftoverDisk) {
 	s := newStage(t).perform("option trailing=10", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
 	d := leftoverDisk{&stumblingDisk{simDisk: s.node("n1").disk}, s.storeStraySnapshot(entryID{9, 3}).ID, false}
 	d.snaps = d.snaps[1:]
-	storeRecord(t, d, "", d.unreadable, "marks 0@0 0@0 0@0 0@0 0 base 0@0 true")
+	storeRecord(t, d, "", d.unreadable)
 	conf := s.conf("n1")
 	conf.NoSnapshotRestoreOnStart = true
 	s.conf = func(ServerID) *Config { return conf }
@@ -400,5 +401,28 @@ func TestNothingFallsBackToTheMembersFromBeforeARecovery(t *testing.T) {
 		if members, err := GetConfiguration(conf, nil, d, d, snaps, trans); err != nil || len(members.Servers) != 1 {
 			t.Errorf("damaged metadata %v: after a second recovery, GetConfiguration returns %v, %v", isMetadataDamaged, members, err)
 		}
+	}
+}
+
+func TestStartFallsBackBehindARecoveryThatHasKeptTheMembers(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1")
+	n := s.node("n1")
+	members := n.disk.snaps[0].meta.Configuration.Clone()
+	slices.Reverse(members.Servers)
+	must(t, RecoverCluster(s.conf(n.id), new(journal), n.disk, n.disk, n.disk, simTransport{n}, members))
+	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, true}
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	s.expect("applied=[a]", "start n1", "status n1")
+}
+
+// A start has deleted the stray. By its last entry, a later copy would be taken for it.
+func TestStoreThatEmbedsAFileStoreKnowsItsStraysByID(t *testing.T) {
+	files, err := NewFileSnapshotStoreWithLogger(t.TempDir(), 2, hclog.NewNullLogger())
+	must(t, err)
+	store := NewInmemStore()
+	storeRecord(t, store, "", "listed 9@3 deleted", "deleted", "refused deleted")
+	n, err := newNode(testConfig(), new(journal), store, store, struct{ *FileSnapshotStore }{files}, addrTransport{})
+	if must(t, err); len(n.base.record.Strays) > 0 {
+		t.Errorf("the record keeps %v", n.base.record.Strays)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/storage/logbase"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
@@ -1135,7 +1136,7 @@ func withoutDraw(t *testing.T, plan string, least uint64) string {
 
 // replay gives fsm the state that the stores hold.
 func (d *offline) replay(t *testing.T, fsm FSM) error {
-	search, err := searchForRecovery(d, d, d.snaps(t))
+	search, err := searchStores(logbase.ToRecover, d, d, d.snaps(t))
 	must(t, err)
 	_, err = replay(fsm, search, hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) })
 	return err

@@ -655,7 +655,7 @@ func (d *simDisk) usableSnapshot() (id entryID, isUnfinishedCopy bool) {
 		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
 		intact := d.copy() // it has no faults
 		intact.state = d.state
-		search, _ := searchStores(intact, intact, intact)
+		search, _ := searchStores(logbase.ToStart, intact, intact, intact)
 		decision := logbase.Decide(search.facts)
 		meta, isUnfinishedCopy = search.metas[cmp.Or(decision.Use, decision.Foremost)], decision.DiscardsLog
 	} else if len(d.snaps) > 0 { // This is the usual case, and it avoids the slow parsing above.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/storage/logbase"
@@ -56,30 +57,33 @@ func (s *baseSearch) setFSM(conf *Config, fsm FSM) {
 // --- Gathering the facts
 
 // searchStores begins the search of a recovery or a tool. stable may be nil.
-func searchStores(logs LogStore, stable StableStore, snaps SnapshotStore) (*baseSearch, error) {
-	unfinished := &unfinishedSnapshots{store: snaps}
-	if stable == nil {
-		return newBaseSearch(logs, snapshotRecord{}, 0, unfinished)
+func searchStores(purpose logbase.Purpose, logs LogStore, stable StableStore, snaps SnapshotStore) (*baseSearch, error) {
+	facts, record := logbase.Facts{Purpose: purpose}, snapshotRecord{}
+	if stable != nil {
+		term, err := keysOf(stable).Term()
+		if err != nil {
+			return nil, fmt.Errorf("failed to read current term: %w", err)
+		}
+		facts.Term, record = term, optionalSnapshotRecord(stable)
 	}
-	term, err := keysOf(stable).Term()
-	if err != nil {
-		return nil, fmt.Errorf("failed to read current term: %w", err)
-	}
-	return newBaseSearch(logs, optionalSnapshotRecord(stable), term, unfinished)
+	return newBaseSearch(facts, logs, record, &unfinishedSnapshots{store: snaps})
 }
 
-// newBaseSearch gathers the facts, and loads the recorded failures of Persist into unfinished, whose
-// store it searches.
-func newBaseSearch(logs LogStore, record snapshotRecord, term uint64, unfinished *unfinishedSnapshots) (*baseSearch, error) {
+// newBaseSearch adds what the stores say to the caller's facts. It loads the recorded failures of
+// Persist into unfinished, whose store it searches.
+func newBaseSearch(known logbase.Facts, logs LogStore, record snapshotRecord, unfinished *unfinishedSnapshots) (*baseSearch, error) {
 	s := &baseSearch{record: record, logs: logs, snaps: &watchedSnapshots{SnapshotStore: unfinished.store}, unfinished: unfinished}
-	s.facts = logbase.Facts{Record: record.Record, Term: term, Replacement: record.history.replacement(), IsIncludedStore: isBuiltinStore(unfinished.store)}
+	s.facts = known
+	s.facts.Record, s.facts.Replacement = record.Record, record.history.replacement()
+	_, embedsFileStore := unfinished.store.(damageLister)
+	s.facts.IsIncludedStore = embedsFileStore || isBuiltinStore(unfinished.store)
 	if err := s.describeLog(logs); err != nil {
 		return nil, err
 	}
 	if err := s.list(); err != nil {
 		return nil, fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	s.metas = map[*logbase.Snapshot]*SnapshotMeta{}
+	s.facts.Snapshots, s.metas = nil, map[*logbase.Snapshot]*SnapshotMeta{}
 	for i, meta := range withDamaged(s.listed, unfinished.store) {
 		s.describeSnapshot(meta, i >= len(s.listed))
 	}
@@ -143,16 +147,21 @@ func (s *baseSearch) failures() recordItems {
 }
 
 func (s *baseSearch) describeSnapshot(meta *SnapshotMeta, isDamaged bool) {
-	shown := &logbase.Snapshot{
-		ID: meta.ID, End: lastEntryOf(meta).entry(), MembersIndex: meta.ConfigurationIndex,
-		PrecedesRecovery: hasJumped(lastEntryOf(meta), s.facts.Term),
-		IsDamaged:        isDamaged,
-		IsUnfinished:     !isDamaged && s.unfinished.has(meta),
-	}
-	if servers := meta.Configuration.Servers; len(servers) > 0 {
-		shown.Members = fmt.Sprint(servers)
+	shown := &logbase.Snapshot{ID: meta.ID, End: lastEntryOf(meta).entry(), IsDamaged: isDamaged}
+	if !isDamaged {
+		shown.Members, shown.IsUnfinished = membersOf(meta.Configuration), s.unfinished.has(meta)
 	}
 	s.facts.Snapshots, s.metas[shown] = append(s.facts.Snapshots, shown), meta
+}
+
+// membersOf returns a text that is the same for the same servers in any order, and empty for none.
+func membersOf(c Configuration) string {
+	var servers []string
+	for _, server := range c.Servers {
+		servers = append(servers, fmt.Sprint(server))
+	}
+	slices.Sort(servers)
+	return strings.Join(servers, " ")
 }
 
 // --- Trying the choice
@@ -210,14 +219,6 @@ func (s *baseSearch) opening(use restoreFunc) func(*SnapshotMeta) (*SnapshotMeta
 // restoreNothing is for a caller that only needs to know whether a snapshot opens.
 func restoreNothing(*SnapshotMeta, io.ReadCloser) error { return nil }
 
-// after returns the record of a server that goes on from a snapshot, which may be nil.
-func (s *baseSearch) after(base *SnapshotMeta) logbase.Record {
-	if base == nil {
-		return s.facts.After("", logbase.Entry{})
-	}
-	return s.facts.After(base.ID, lastEntryOf(base).entry())
-}
-
 // straysIn returns the IDs of the shown snapshots that are strays in a record.
 func (s *baseSearch) straysIn(record logbase.Record) (ids []string) {
 	for _, shown := range s.facts.Snapshots {
@@ -255,7 +256,7 @@ func (s *baseSearch) refusal() error {
 		return fmt.Errorf("%w: %w", errNoUsableSnapshot, s.failure)
 	case r.Reason == logbase.OnlyStray:
 		return fmt.Errorf("snapshot %s %w; %s", r.Snapshot, errOnlyCopy, remedy)
-	case r.Reason == logbase.OnlyCopy && s.facts.IsRecovery:
+	case r.Reason == logbase.OnlyCopy && s.facts.Purpose == logbase.ToRecover:
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
 			"to recover without that data, remove the snapshot from the snapshot store", r.Snapshot, errOnlyCopy, r.End.Index)
 	case r.Reason == logbase.OnlyCopy:

@@ -2,11 +2,31 @@ package logbase
 
 import "slices"
 
-// After returns the record of a server that goes on from the given snapshot, whose ID is empty and
-// whose end is zero if there is none. All other strays are dropped, under their present IDs.
+// After returns the record of a server whose FSM has the state of the given snapshot, and goes on
+// from there. The ID is empty and the end is zero if there is no snapshot.
 func (f Facts) After(id string, end Entry) Record {
 	v := newView(f)
-	r := Record{unknownLines: v.unknownLines}
+	r := v.dropAllBut(nil)
+	r.Adopt(id, end)
+	if newest := v.newestReached(v.current); v.IsInDoubt && v.needsOnlyPosition() && newest != nil && !end.atLeast(newest.End) {
+		r.IsInDoubt, r.setBackFrom = true, newest.End
+	}
+	return r
+}
+
+// AfterRecoveryWithoutFSM returns the record after a recovery that has chosen a snapshot, which may
+// be nil, and has restored nothing. A chosen stray is left to the next start, and so is a doubt.
+func (f Facts) AfterRecoveryWithoutFSM(chosen *Snapshot) Record {
+	v := newView(f)
+	r := v.dropAllBut(chosen)
+	r.IsInDoubt = v.IsInDoubt
+	return r
+}
+
+// dropAllBut returns the record without its doubt, and with the shown strays under their present
+// IDs. All strays are dropped, except the chosen snapshot.
+func (v *view) dropAllBut(chosen *Snapshot) Record {
+	r := Record{BaseID: v.BaseID, BaseEnd: v.BaseEnd, HasForcedBase: v.HasForcedBase, unknownLines: v.unknownLines}
 	for _, x := range v.Strays {
 		if v.mayBeHidden(x) {
 			x.State = Dropped
@@ -14,17 +34,13 @@ func (f Facts) After(id string, end Entry) Record {
 		}
 	}
 	for _, s := range slices.Backward(v.all) {
-		if s.role != trusted {
-			r.Add(Stray{State: Dropped, ID: s.ID, End: s.End, IsKnownByID: v.IsIncludedStore})
+		x := Stray{State: Dropped, ID: s.ID, End: s.End, IsKnownByID: v.IsIncludedStore}
+		if s.Snapshot == chosen {
+			x.State = Stored
 		}
-	}
-	r.Adopt(id, end)
-
-	switch newest := v.newestReached(v.current); {
-	case v.IsRecovery: // unless it has restored the kept FSM, it leaves the doubt to the next start
-		r.IsInDoubt = v.FSM != Kept && v.mayHoldStray()
-	case v.FSM == Kept && v.IsInDoubt && newest != nil && !end.atLeast(newest.End):
-		r.IsInDoubt, r.setBackFrom = true, newest.End
+		if s.role != trusted {
+			r.Add(x)
+		}
 	}
 	return r
 }

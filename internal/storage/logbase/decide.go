@@ -8,6 +8,7 @@ type Decision struct {
 
 	Use         *Snapshot // the snapshot that the log continues; nil if the log does alone
 	Restores    bool      // the FSM must restore it
+	SetsBack    bool      // that takes a kept state behind a newer snapshot; see Decide
 	IsStray     bool      // the FSM may never have restored it
 	DiscardsLog bool      // the stored log is an unfinished copy, and counts as empty
 
@@ -16,8 +17,8 @@ type Decision struct {
 }
 
 // Decide chooses the snapshot that the log continues. If the caller can't open or restore that one,
-// it sets its HasFailed and asks again. Before a start restores an FSM that keeps its state, it must
-// set and store IsInDoubt.
+// it sets its HasFailed and asks again. If the decision SetsBack, the caller must set and store
+// IsInDoubt before the restore, or the next start might take the FSM to have the newer state.
 func Decide(f Facts) Decision {
 	v := newView(f)
 	ofHistory := v.current.without(v.isPassedOver).without(v.isContradicted)
@@ -34,6 +35,7 @@ func Decide(f Facts) Decision {
 		return d
 	}
 	d.Use, d.Restores = chosen.Snapshot, v.mustRestore(chosen)
+	d.SetsBack = d.Restores && v.needsOnlyPosition() && d.Newest != nil && !chosen.End.atLeast(d.Newest.End)
 	d.IsStray = chosen.role == dropped || v.wasOnItsWay(chosen)
 	return d
 }
@@ -70,10 +72,11 @@ func (v *view) lacksEntries(s shown) bool {
 }
 
 // highestBase returns the highest index of a snapshot that the log may continue, apart from the
-// dropped strays. It returns 0 if there is none.
+// dropped strays and damaged snapshots. It returns 0 if there is none.
 func (v *view) highestBase() (index uint64) {
 	for _, s := range v.current {
-		if v.isReached(s) || s.role == pending && v.Log.contains(s.End) {
+		mayBeContinued := v.isReached(s) || s.role == pending && v.Log.contains(s.End)
+		if mayBeContinued && !s.IsDamaged {
 			index = max(index, s.End.Index)
 		}
 	}
@@ -121,20 +124,19 @@ func (s shown) isBroken() bool { return s.IsDamaged || s.HasFailed }
 // hasOldMembers reports whether a start from a snapshot would undo a recovery whose own snapshot is
 // broken. Only that one has the new members, until the log gets a configuration.
 func (v *view) hasOldMembers(s shown) bool {
-	return !v.IsRecovery && v.current.has(func(later shown) bool {
-		return v.isBrokenRecovery(later, s) && !v.hasConfigurationAfter(later.End)
+	return v.Purpose != ToRecover && v.current.has(func(later shown) bool {
+		return later.isBroken() && v.isRecoveryAfter(later, s) && !v.hasConfigurationAfter(later.End)
 	})
 }
 
-// isBrokenRecovery reports whether later is broken, and comes from a recovery since the snapshot s.
-func (v *view) isBrokenRecovery(later, s shown) bool {
-	if later.IsDamaged { // its members are unknown
-		return later.Snapshot == v.base && later.End == s.End && later.PrecedesRecovery
+// isRecoveryAfter reports whether later comes from a recovery that has replaced the members of s.
+// Other programs don't record that, but only a recovery gives one entry two lists of members.
+func (v *view) isRecoveryAfter(later, s shown) bool {
+	if later.Snapshot == v.base && v.HasForcedBase {
+		return later.End.atLeast(s.End)
 	}
-	// No entry between the two has set the members, and yet they differ.
-	hasNoChangeBetween := later.End.atLeast(s.End) && later.MembersIndex <= s.End.Index
 	hasOtherMembers := later.Members != "" && s.Members != "" && later.Members != s.Members
-	return later.HasFailed && later.role == trusted && hasNoChangeBetween && hasOtherMembers
+	return later.role == trusted && later.End == s.End && hasOtherMembers
 }
 
 func (v *view) hasConfigurationAfter(e Entry) bool {
@@ -149,18 +151,24 @@ func (v *view) reaches(end Entry, newest *Snapshot) bool {
 		return true
 	case v.FSM == Durable && v.Held.atLeast(newest.End):
 		return true
-	case v.Term == 0 && !v.IsRecovery: // some services keep the log and the term in memory
+	case v.toleratesLoss():
 		return v.Log.endAfter(end).Index > 0
 	default:
 		return v.Log.endAfter(end).atLeast(newest.End)
 	}
 }
 
+// toleratesLoss reports whether any history will do. Some services keep the log and the term in
+// memory, and an inspection can't tell what the FSM has.
+func (v *view) toleratesLoss() bool {
+	return v.Purpose == ToStart && v.Term == 0 || v.Purpose == ToInspect
+}
+
 // --- Whether to restore
 
 // needsOnlyPosition reports whether the FSM ordinarily needs nothing of a snapshot's data.
 func (v *view) needsOnlyPosition() bool {
-	return !v.IsRecovery && (v.FSM == Kept || v.FSM == KeptOrDurable)
+	return v.Purpose != ToRecover && (v.FSM == Kept || v.FSM == KeptOrDurable)
 }
 
 func (v *view) mustRestore(chosen shown) bool {

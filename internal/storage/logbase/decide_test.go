@@ -10,9 +10,10 @@ import (
 
 // A row describes a stopped server in words, and what is decided for it.
 //
-//   - record has the stored lines, separated by commas, after "base ID [E]" and "doubt" if those apply.
-//   - snapshots are "ID E", separated by commas, and may be followed by damaged, unfinished, failed,
-//     precedes, or members=LIST@INDEX.
+//   - record has the stored lines, separated by commas, and the words "base ID [E]", "forced", "doubt"
+//     and "earlier" for its other fields.
+//   - snapshots are "ID E", separated by commas, and may be followed by damaged, unfinished, failed
+//     or members=LIST.
 //   - log has entries, or ranges of them such as 1-5@2. A * marks a configuration.
 //   - other has the remaining facts; see setOther. The term is 9 unless it is given.
 type row struct {
@@ -77,6 +78,7 @@ var decisions = []row{
 	{"stand-in", "the log is compacted", "x, refused x", "x 7@1", "4-5@1", "", "restore stray x"},
 	{"stand-in", "the log is empty", "base b 3@1, x, refused x", "x 7@1", "", "", "restore stray x"},
 	{"stand-in", "the log has its last entry", "base b 3@1, x, refused x", "x 7@1", "4-7@1 8@2", "", "restore stray x"},
+	{"stand-in", "the base is damaged", "base b 3@1, x, refused x", "x 7@1, b 3@1 damaged", "4@1", "", "restore stray x"},
 	{"stand-in", "not if a higher one is left", "base b 8@1, x, refused x", "x 5@2, own 6@1", "9@1", "", "restore own"},
 
 	{"contradicted", "the base is broken", "base b 7@2", "b 7@2 failed, backup 7@1", "8@2", "", "refuse none works"},
@@ -97,14 +99,14 @@ var decisions = []row{
 	{"broken", "it has failed", "", "own 7@1 failed, b 3@1", "4-9@1", "", "restore b"},
 	{"broken", "it is damaged", "", "own 7@1 damaged, b 3@1", "4-9@1", "", "restore b"},
 
-	{"old members", "the recovery's has failed", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "", "", "refuse none works"},
-	{"old members", "its log was not deleted", "", "new 7@1 members=a@1 failed, old 3@1 members=abc@1", "4-7@1", "", "refuse none works"},
-	{"old members", "it is damaged", "base new", "old 7@1, new 7@1 damaged precedes", "", "", "refuse short old 0@0"},
-	{"old members", "not without a recovery", "base new", "old 7@1, new 7@1 damaged", "", "", "restore old"},
-	{"old members", "not if they are the same", "", "new 7@1 members=a@1 failed, old 7@1 members=a@1", "", "", "restore old"},
-	{"old members", "not if an entry has changed them", "", "new 7@1 members=a@5 failed, old 3@1 members=abc@1", "4-7@1", "", "restore old"},
-	{"old members", "not if the log has newer ones", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "8@5 9@5*", "", "restore old"},
-	{"old members", "not in a recovery", "", "new 7@1 members=a@1 failed, old 7@1 members=abc@1", "", "recovery", "restore old"},
+	{"old members", "the recovery's has failed", "base new 7@1, forced", "new 7@1 failed, old 7@1", "", "", "refuse none works"},
+	{"old members", "it is damaged", "base new 7@1, forced", "old 7@1, new 7@1 damaged", "", "", "refuse short old 0@0"},
+	{"old members", "its log was not deleted", "base new 7@1, forced", "new 7@1 failed, old 3@1", "4-7@1", "", "refuse none works"},
+	{"old members", "another program has recovered it", "", "new 7@1 members=a failed, old 7@1 members=abc", "", "", "refuse none works"},
+	{"old members", "not if they are the same", "base new 7@1", "new 7@1 members=a failed, old 7@1 members=a", "", "", "restore old"},
+	{"old members", "not if an entry may have changed them", "", "new 7@1 members=a failed, old 3@1 members=abc", "4-7@1", "", "restore old"},
+	{"old members", "not if the log has newer ones", "base new 7@1, forced", "new 7@1 failed, old 7@1", "8@5 9@5*", "", "restore old"},
+	{"old members", "not in a recovery", "base new 7@1, forced", "new 7@1 failed, old 7@1", "", "recovery", "restore old"},
 
 	{"short", "the log ends before the newest", "", "own 7@1 failed, b 3@1", "4-5@1", "", "refuse short own 5@1"},
 	{"short", "the log is another history's", "", "own 7@2 failed, b 3@1", "3@2 4-9@2", "", "refuse short own 3@1"},
@@ -114,15 +116,17 @@ var decisions = []row{
 	{"held", "the FSM has the newest state", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=8@1", "restore b"},
 	{"held", "it has less", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=6@1", "refuse short own 5@1"},
 
-	{"lost term", "a start goes on", "", "own 7@1 failed, b 3@1", "", "term=0", "restore b"},
-	{"lost term", "not with nothing", "", "own 7@1 damaged", "", "term=0", "refuse short own 0@0"},
-	{"lost term", "a recovery does not", "", "own 7@1 failed, b 3@1", "", "term=0 recovery", "refuse short own 3@1"},
+	{"tolerated", "a start goes on", "", "own 7@1 failed, b 3@1", "", "term=0", "restore b"},
+	{"tolerated", "not with nothing", "", "own 7@1 damaged", "", "term=0", "refuse short own 0@0"},
+	{"tolerated", "so does an inspection", "", "own 7@1 failed, b 3@1", "", "inspection", "restore b"},
+	{"tolerated", "a recovery does not", "", "own 7@1 failed, b 3@1", "", "term=0 recovery", "refuse short own 3@1"},
 
 	{"doubt", "there is none", "base b 3@1", "b 3@1", "4@1", "kept", "keep b"},
 	{"doubt", "a recovery restores anyway", "base b 3@1", "b 3@1", "4@1", "kept recovery", "restore b"},
 	{"doubt", "it is recorded", "base b 3@1, doubt, x", "b 3@1", "4@1", "kept", "restore b"},
 	{"doubt", "a stray is shown", "base b 3@1, closing 7@1", "x 7@1 failed, b 3@1", "4@1", "kept", "restore b"},
 	{"doubt", "the base was sent again", "base b 3@1, closing 3@1", "b 3@1", "4@1", "kept", "restore stray b"},
+	{"doubt", "the newest has failed too", "doubt", "own 7@1 failed, b 3@1", "4-9@1", "kept", "set back to b"},
 	{"doubt", "the sink was never closed", "base b 3@1, closing 7@1", "b 3@1", "4@1", "kept", "keep b"},
 
 	{"spoilt", "a rollback was interrupted", "base b 3@1, x, refused x", "x 7@1, b 3@1", "4@1", "kept", "restore b"},
@@ -142,14 +146,15 @@ var decisions = []row{
 
 	{"no reset", "the stray fails", "doubt, x", "x 7@1 failed", "1-2@1", "kept", "refuse no reset x"},
 	{"no reset", "an earlier release has stored no doubt", "x", "x 7@1 damaged", "1-2@1", "kept", "refuse no reset x"},
-	{"no reset", "a recovery has left the doubt", "doubt, x, refused x", "x 7@1 damaged", "1-2@1", "kept", "refuse no reset x"},
 	{"no reset", "the store hides the stray", "doubt, listed 7@1 x, x", "", "1-2@1", "kept", "refuse no reset x"},
 	{"no reset", "not if it was refused and deleted", "doubt, x", "", "1-2@1", "kept", "log alone"},
 	{"no reset", "not if another has displaced it", "doubt, listed 9@1 y, y, refused y, listed 7@2 x, x", "y 9@1", "1-2@1", "kept", "log alone"},
 	{"no reset", "not if it was refused", "x, refused x, closing 7@1", "x 7@1", "1-2@1", "kept", "log alone"},
 	{"no reset", "not a DurableFSM", "x", "x 7@1 damaged", "1-2@1", "durable", "log alone"},
 	{"no reset", "not one that may be durable", "x", "x 7@1 damaged", "1-2@1", "either recovery", "log alone"},
-	{"no reset", "unless it is recorded in doubt", "doubt, x", "x 7@1 damaged", "1-2@1", "either recovery", "refuse no reset x"},
+	{"no reset", "not in an inspection", "doubt, x", "x 7@1 damaged", "1-2@1", "either inspection", "log alone"},
+	{"no reset", "an earlier release has not said which", "earlier, x", "x 7@1 damaged", "1-2@1", "either recovery", "refuse no reset x"},
+	{"no reset", "it is recorded in doubt", "doubt, x", "x 7@1 damaged", "1-2@1", "either recovery", "refuse no reset x"},
 }
 
 func TestDecide(t *testing.T) {
@@ -172,14 +177,23 @@ func TestAfter(t *testing.T) {
 		{"b", "a custom store may hide one", "base b 3@1, x", "b 3@1", "4@1", "", "base b 3@1, x, refused x"},
 		{"b", "but not a sink", "base b 3@1, closing 7@1", "b 3@1", "4@1", "", "base b 3@1"},
 		{"b", "an FSM that was set back stays in doubt", "doubt", "own 7@1 failed, b 3@1", "4-9@1", "kept", "base b 3@1, doubt"},
-		{"b", "a recovery with the FSM ends the doubt", "doubt", "b 3@1", "4@1", "kept recovery", "base b 3@1"},
-		{"b", "one without it notes the doubt", "x", "x 7@1 damaged, b 3@1", "4@1", "either recovery included", "base b 3@1, doubt, x, refused x"},
+		{"b", "a recovery ends the doubt", "doubt", "b 3@1", "4@1", "kept recovery", "base b 3@1"},
+		{"own", "a dropped copy of the base stays dropped", "listed 7@1 x, x, refused x", "x 7@1, own 7@1", "", "recovery", "base own 7@1, x, refused x"},
 	} {
 		f := r.facts(t)
 		base := f.Snapshots[slices.IndexFunc(f.Snapshots, func(s *Snapshot) bool { return s.ID == r.rule })]
 		if got := describeRecord(f.After(base.ID, base.End)); got != r.want {
 			t.Errorf("%s: the record is %q, want %q", r.name, got, r.want)
 		}
+	}
+}
+
+// Nobody has restored the chosen stray, and an earlier release must see that too.
+func TestRecoveryWithoutAnFSMLeavesTheChosenStrayPending(t *testing.T) {
+	f := row{record: "base b 3@1, doubt, y, x", snapshots: "x 9@1 failed, y 5@1, b 3@1", log: "4-6@1", other: "recovery included"}.facts(t)
+	const want = "base b 3@1, doubt, y, x, refused x"
+	if got := describeRecord(f.AfterRecoveryWithoutFSM(Decide(f).Use)); got != want {
+		t.Errorf("the record is %q, want %q", got, want)
 	}
 }
 
@@ -205,6 +219,8 @@ func describe(d Decision) (text string) {
 	switch {
 	case d.Use == nil:
 		text = "log alone"
+	case d.SetsBack:
+		text = "set back to " + d.Use.ID
 	case !d.Restores:
 		text = "keep " + d.Use.ID
 	case d.IsStray:
@@ -261,6 +277,10 @@ func parseRecord(t *testing.T, text string) (r Record) {
 	var lines []string
 	for line := range strings.SplitSeq(text, ", ") {
 		switch words := strings.Fields(line); {
+		case line == "forced":
+			r.HasForcedBase = true
+		case line == "earlier":
+			r.MayOmitDoubt = true
 		case line == "doubt":
 			r.IsInDoubt = true
 		case strings.HasPrefix(line, "base "):
@@ -280,11 +300,10 @@ func parseSnapshot(t *testing.T, text string) *Snapshot {
 	words := strings.Fields(text)
 	has := func(word string) bool { return slices.Contains(words[2:], word) }
 	s := &Snapshot{ID: strings.ReplaceAll(words[0], "_", " "), End: entry(t, words[1]),
-		IsDamaged: has("damaged"), IsUnfinished: has("unfinished"), HasFailed: has("failed"), PrecedesRecovery: has("precedes")}
+		IsDamaged: has("damaged"), IsUnfinished: has("unfinished"), HasFailed: has("failed")}
 	for _, word := range words {
 		if members, ok := strings.CutPrefix(word, "members="); ok {
-			list, index, _ := strings.Cut(members, "@")
-			s.Members, s.MembersIndex = list, number(t, index)
+			s.Members = members
 		}
 	}
 	return s
@@ -326,7 +345,9 @@ func setOther(t *testing.T, f *Facts, word string) {
 	case "either":
 		f.FSM = KeptOrDurable
 	case "recovery":
-		f.IsRecovery = true
+		f.Purpose = ToRecover
+	case "inspection":
+		f.Purpose = ToInspect
 	case "included":
 		f.IsIncludedStore = true
 	case "held":

@@ -22,8 +22,8 @@
 //  2. A dropped stray never replaces a log that is more up to date.
 //  3. The chosen snapshot and its log reach the newest snapshot that the server may have
 //     acknowledged.
-//  4. An FSM that keeps its state is in doubt from before a restore until that has ended. A start
-//     applies no entry to a state that is in doubt.
+//  4. An FSM that keeps its state is in doubt from before the restore of a listed stray until that
+//     restore has ended. A start then restores a snapshot, or refuses while the stray may be there.
 //
 // # Decisions
 //
@@ -32,7 +32,7 @@
 //	base         The base is trusted, even under a new ID, or while a copy of it is a stray.
 //	pending      A snapshot that is recorded as closing or stored is pending.
 //	dropped      A snapshot that is recorded as dropped is dropped.
-//	renamed      So is another with its last entry, unless the store lists that before the stray.
+//	renamed      If the stray is known by its last entry, so is another there that is not listed before it.
 //	recovered    With an empty log that other one may be a recovery's, so it is pending.
 //
 // A state replacement (R39) then decides which log and which snapshots count:
@@ -46,15 +46,15 @@
 //	passed       It is dropped. Two rules make an exception:
 //	continued      The log begins right after it, because hashicorp/raft has used it.
 //	stand-in       The store has removed the base, and the stray costs no entry.
-//	contradicted The server has reached a later term at or below its index.
+//	contradicted The server has reached a later term at or below its index, and it is not pending.
 //	redundant    It is unfinished, and an older snapshot and the log have the same entries.
 //	broken       It is damaged, or the caller has tried it in vain.
 //	old members  It precedes a recovery whose own snapshot is broken. A recovery may use it.
 //	short        It and the log don't reach the newest snapshot. Two rules make an exception:
 //	held           A DurableFSM that is being recovered reaches that snapshot itself.
-//	lost term      The StableStore is empty at a start, so the log may be in memory too.
+//	tolerated      The caller only inspects, or a start finds no term, so that the log may be in memory.
 //
-// The FSM restores that snapshot, unless it keeps its state, and the server is starting. Even then
+// The FSM restores that snapshot, unless it keeps its state, and this is no recovery. Even then
 // it does so in two cases:
 //
 //	doubt        The record has the FSM in doubt, or the store shows a stray that was on its way.
@@ -68,5 +68,7 @@
 //	only stray   A start would drop a damaged stray, and the log is empty ([OnlyStray]).
 //	no reset     The FSM keeps its state, and may hold a part of a stray ([MayBeRestored]).
 //
-// A server that goes on drops all other strays; see [Facts.After].
+// A server that goes on drops the other strays; see [Facts.After]. Two judgements are the caller's,
+// since they need no record: a start takes a snapshot from a term above its own for damaged, and a
+// DurableFSM skips a restore that it does not need (R27).
 package logbase

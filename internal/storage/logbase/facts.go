@@ -9,10 +9,10 @@ type Facts struct {
 	Replacement Replacement
 
 	IsIncludedStore bool // the SnapshotStore hides and renames nothing
-	IsRecovery      bool // an operator is about to force new members on the server
 
-	FSM  FSM
-	Held Entry // the last entry of a DurableFSM that is being recovered
+	Purpose Purpose
+	FSM     FSM
+	Held    Entry // the last entry of a DurableFSM that is being recovered
 }
 
 // Snapshot is one that the store shows.
@@ -20,16 +20,21 @@ type Snapshot struct {
 	ID  string
 	End Entry // its last entry
 
-	// Members is its list of servers in any form that can be compared, or empty if that is unknown.
-	// MembersIndex is the index of the entry that set the list.
-	Members      string
-	MembersIndex uint64
+	Members string // its servers in any form that can be compared; empty if they are unknown
 
-	PrecedesRecovery bool // the stored term shows that there was a recovery after End
-	IsDamaged        bool // its metadata is unusable
-	IsUnfinished     bool // its Persist has failed, or was interrupted
-	HasFailed        bool // the caller has tried it, and could not open or restore it
+	IsDamaged    bool // its metadata is unusable
+	IsUnfinished bool // its Persist has failed, or was interrupted
+	HasFailed    bool // the caller has tried it, and could not open or restore it
 }
+
+// Purpose says who asks.
+type Purpose uint8
+
+const (
+	ToStart   Purpose = iota
+	ToRecover         // an operator is about to force new members on the server
+	ToInspect         // the caller reads the members, and changes nothing
+)
 
 // FSM is a kind of state machine.
 type FSM uint8

@@ -65,7 +65,7 @@ func (w *world) settle() {
 		return
 	}
 	isOnItsWay := func(end Entry) bool { return end == w.waiting.end || end == w.closing.end }
-	if r := w.record(); r.Settle(isOnItsWay, w.waiting.exists()) {
+	if r := w.record(); r.Settle(isOnItsWay) {
 		w.setRecord(r)
 		w.isUnsaved = true
 	}
@@ -199,12 +199,11 @@ func (w *world) acceptRestore() {
 	w.waiting, w.isRestoring, w.isLogStale = snapshot{}, false, !w.logFacts().contains(s.end)
 }
 
-// stopAfterBackup is a rollback that fails, or is impossible. Without a base, the doubt ends.
+// stopAfterBackup is a rollback that fails, or is impossible. Without a base, nothing resets the FSM.
 func (w *world) stopAfterBackup() {
-	hasBase := w.base.Index > 0
-	w.edit(func(r *Record) { r.Settle(func(Entry) bool { return false }, hasBase) })
+	w.edit(func(r *Record) { r.Settle(func(Entry) bool { return false }) })
 	w.save()
-	if !hasBase {
+	if w.base.Index == 0 {
 		w.revoke(w.waiting.id)
 		w.isLeftSpoilt = w.isSpoilt
 	}

@@ -93,7 +93,7 @@ func (w *world) facts(hidden string) Facts {
 	}
 	for _, s := range w.list() {
 		if s.id != hidden {
-			f.Snapshots = append(f.Snapshots, &Snapshot{ID: s.id, End: s.end, Members: strconv.Itoa(int(s.members)), MembersIndex: 1})
+			f.Snapshots = append(f.Snapshots, &Snapshot{ID: s.id, End: s.end, Members: strconv.Itoa(int(s.members))})
 		}
 	}
 	return f
@@ -105,7 +105,7 @@ func (w *world) choose(f *Facts, failing string) (s snapshot, d Decision) {
 		if d = Decide(*f); d.Use == nil {
 			return snapshot{}, d
 		}
-		if d.Restores && w.isKept && !f.IsRecovery {
+		if d.SetsBack {
 			f.IsInDoubt, w.stored.isInDoubt = true, true
 		}
 		// The FSM of a live store refuses its own state, and stays unchanged.
@@ -172,7 +172,7 @@ func (w *world) start(m mishap) (fault string) {
 // recover is RecoverCluster. One that fails must be repeated, so the model undoes it.
 func (w *world) recover(m mishap) (fault string) {
 	before, f := *w, w.facts("")
-	f.IsRecovery = true
+	f.Purpose = ToRecover
 	s, d := w.choose(&f, m.failing)
 	log := w.open(s.end)
 	if w.store == live || d.Refusal != nil || log.hasGap {
@@ -187,7 +187,7 @@ func (w *world) recover(m mishap) (fault string) {
 		return ""
 	}
 	f = w.facts("")
-	f.IsRecovery, f.BaseID, f.BaseEnd = true, recovered.id, recovered.end
+	f.Purpose, f.BaseID, f.BaseEnd = ToRecover, recovered.id, recovered.end
 	w.stored, w.log = storedForm(f.After(recovered.id, recovered.end)), [8]uint8{}
 	w.crash()
 	return fault

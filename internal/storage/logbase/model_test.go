@@ -27,34 +27,33 @@ const (
 	refusesNeedlessly = "the server refuses needlessly"
 )
 
-// A limit excuses some faults. w is the server before the start or recovery that shows the fault.
+// A limit excuses some faults. w is the server before the move that shows the fault.
 type limit struct {
 	name    string
-	excuses func(w *world, fault string) bool
+	excuses func(w *world, move, fault string) bool
 }
 
 // limits are the faults that release 14 has too. The manual lists those that can lose a write.
 var limits = []limit{
-	{"a backup fails halfway in an FSM that keeps its state, and no snapshot can reset it", func(w *world, fault string) bool {
+	{"a backup fails halfway in an FSM that keeps its state, and no snapshot can reset it", func(w *world, _, fault string) bool {
 		return w.isLeftSpoilt && (fault == hasAnotherState || fault == refusesNeedlessly)
 	}},
-	{"hashicorp/raft empties the log, and its only snapshot is recorded as a stray", func(w *world, fault string) bool {
+	{"hashicorp/raft empties the log, and its only snapshot is recorded as a stray", func(w *world, _, fault string) bool {
 		looksNew := w.stored.baseID == "" && w.logFacts().Last == 0
 		return w.hasOutdatedRecord && looksNew && (fault == losesEntry || fault == undoesRecovery)
 	}},
-	{"hashicorp/raft brings the live state to the entry of a sink that was being closed", func(w *world, fault string) bool {
+	{"hashicorp/raft brings the live state to the entry of a sink that was being closed", func(w *world, _, fault string) bool {
 		return w.hasOutdatedRecord && w.store == live && fault == refusesNeedlessly
 	}},
-	{"a store that sorts by index keeps an abandoned backup in place of the base, and the newer one fails", func(w *world, fault string) bool {
+	{"a store that sorts by index keeps an abandoned backup in place of the base, and the newer one fails", func(w *world, _, fault string) bool {
 		listed := w.list()
 		hasBackupLast := len(listed) == 2 && listed[1].end.Term < listed[0].end.Term
 		return w.store == byIndex && hasBackupLast && (fault == losesEntry || fault == mixesHistories)
 	}},
-	{"a store hides a first snapshot that a kept FSM was restoring, and lists a refused one", func(w *world, fault string) bool {
-		hasBoth := len(w.list()) == 2 && strings.Contains(w.stored.lines, "refused")
-		return w.store == unique && hasBoth && w.stored.isInDoubt && w.stored.baseID == "" && fault == hasAnotherState
+	{"a store hides the stray that a kept FSM may hold, and the record has a dropped one", func(w *world, move, fault string) bool {
+		return strings.HasSuffix(move, "is hidden") && strings.Contains(w.stored.lines, "refused") && fault == hasAnotherState
 	}},
-	{"a kept FSM restores a first snapshot under a refused ID, and the record can't be written", func(w *world, fault string) bool {
+	{"a kept FSM restores a first snapshot under a refused ID, and the record can't be written", func(w *world, _, fault string) bool {
 		reusesID := w.store == named || w.store == fixed
 		isUnrecorded := strings.Contains(w.stored.lines, "closing") && strings.Contains(w.stored.lines, "refused")
 		return reusesID && isUnrecorded && w.stored.baseID == "" && fault == hasAnotherState
@@ -143,7 +142,7 @@ func (s *search) try(v *visit, m move, total int) {
 
 func (s *search) report(v *visit, m move, fault string) {
 	title, log := fault, s.t.Errorf
-	if i := slices.IndexFunc(limits, func(l limit) bool { return l.excuses(&v.world, fault) }); i >= 0 {
+	if i := slices.IndexFunc(limits, func(l limit) bool { return l.excuses(&v.world, m.name, fault) }); i >= 0 {
 		title, log = fmt.Sprintf("known limit (%s): %s", limits[i].name, fault), s.t.Logf
 	}
 	if !s.reported[title] {

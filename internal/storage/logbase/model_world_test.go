@@ -73,7 +73,7 @@ type world struct {
 	acked   Entry  // the end of the history that the server has acknowledged
 	members uint8  // raised by each recovery
 
-	isLeftSpoilt      bool // the node has ended the doubt of a spoilt FSM
+	isLeftSpoilt      bool // a backup has spoilt the FSM, and there was no snapshot to reset it
 	hasOutdatedRecord bool // hashicorp/raft has run while the record named a stray
 }
 

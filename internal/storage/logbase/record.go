@@ -55,11 +55,14 @@ type Record struct {
 	BaseID  string
 	BaseEnd Entry
 
+	// HasForcedBase is true if a recovery has made the base, and older snapshots have other members.
+	HasForcedBase bool
+
 	Strays []Stray // oldest first
 
-	// IsInDoubt is true from before an FSM that keeps its state is given a snapshot, until that
-	// state is known again.
-	IsInDoubt bool
+	// IsInDoubt is true from before an FSM that keeps its state is given a listed stray, until that
+	// restore has ended. An earlier release never sets it, which MayOmitDoubt says.
+	IsInDoubt, MayOmitDoubt bool
 
 	unknownLines []string // those of a later release, which are stored again
 
@@ -86,23 +89,35 @@ func (r *Record) EndClosing(end Entry) {
 	}
 }
 
-// Forget removes the strays that would be mistaken for a snapshot whose state the FSM has. It
-// reports whether there were any.
+// Forget keeps a snapshot whose state the FSM has from being mistaken for a stray. Another copy
+// that was dropped may be damaged, and stays recorded by its ID. Forget reports whether the record
+// has changed.
 func (r *Record) Forget(id string, end Entry) (hasChanged bool) {
-	before := len(r.Strays)
-	r.Strays = slices.DeleteFunc(slices.Clone(r.Strays), func(x Stray) bool { return x.State != Closing && x.matches(id, end) })
-	return len(r.Strays) < before
+	var kept []Stray
+	for _, x := range r.Strays {
+		switch {
+		case x.State == Closing || !x.matches(id, end):
+			kept = append(kept, x)
+		case x.State == Dropped && x.ID != id:
+			x.IsKnownByID = true
+			kept = append(kept, x)
+		}
+	}
+	hasChanged, r.Strays = !slices.Equal(kept, r.Strays), kept
+	return hasChanged
 }
 
 // Adopt makes a snapshot whose state the FSM has the base.
 func (r *Record) Adopt(id string, end Entry) {
+	r.HasForcedBase = r.HasForcedBase && end == r.BaseEnd
 	r.BaseID, r.BaseEnd = id, end
 	r.Forget(id, end)
 }
 
 // Settle drops the stored strays that are no longer on their way into the FSM. It ends the doubt if
-// none is left, and the FSM has no other restore before it. It reports whether the record has changed.
-func (r *Record) Settle(isOnItsWay func(end Entry) bool, willRestore bool) (hasChanged bool) {
+// none is left. It reports whether the record has changed.
+func (r *Record) Settle(isOnItsWay func(end Entry) bool) (hasChanged bool) {
+	willRestore := false
 	for i, x := range r.Strays {
 		switch {
 		case x.State != Stored:

@@ -58,7 +58,7 @@ func TestChangesLeaveACopyAlone(t *testing.T) {
 	for _, change := range []func(*Record){
 		func(r *Record) { r.EndClosing(Entry{9, 1}) },
 		func(r *Record) { r.Adopt("x", Entry{7, 1}) },
-		func(r *Record) { r.Settle(func(Entry) bool { return false }, false) },
+		func(r *Record) { r.Settle(func(Entry) bool { return false }) },
 	} {
 		r := parseRecord(t, lines)
 		held, before := r, describeRecord(r)
@@ -73,7 +73,7 @@ func TestDoubtOfAnFSMThatWasSetBackEndsWithANewBase(t *testing.T) {
 	r := f.After("b", Entry{3, 1})
 	for _, base := range []Entry{{3, 1}, {6, 1}, {7, 1}} {
 		r.Adopt("next", base)
-		if r.Settle(nil, false); r.IsInDoubt != (base.Index < 7) {
+		if r.Settle(nil); r.IsInDoubt != (base.Index < 7) {
 			t.Errorf("with the base %v, the doubt is %v", base, r.IsInDoubt)
 		}
 	}

@@ -48,7 +48,7 @@ func (v *view) refusalOfLogAlone(candidates, workable list, newest *Snapshot) *R
 // without a stray if the log has never continued a snapshot, since the FSM can then wait for another.
 // A recovery can't, because the failure may have spoilt its FSM.
 func (v *view) isMissed(s shown) bool {
-	return s.HasFailed && (v.isReached(s) || v.BaseID != "" || v.IsRecovery)
+	return s.HasFailed && (v.isReached(s) || v.BaseID != "" || v.Purpose == ToRecover)
 }
 
 func (v *view) cannotStandIn(s shown) bool { return v.isPassedOver(s) && v.isInPlaceOfBase(s) }
@@ -56,25 +56,31 @@ func (v *view) cannotStandIn(s shown) bool { return v.isPassedOver(s) && v.isInP
 // isAllThereIs reports whether a snapshot is a damaged stray of a starting server with an empty log.
 // The start would drop that stray, and the included stores then delete it.
 func (v *view) isAllThereIs(s shown) bool {
-	return s.IsDamaged && s.role == pending && v.Log.Last == 0 && !v.IsRecovery
+	return s.IsDamaged && s.role == pending && v.Log.Last == 0 && v.Purpose == ToStart
 }
 
-// strayInKeptState returns the ID of a stray that an FSM with a state of its own may hold.
+// strayInKeptState returns the ID of a stray that an FSM with a state of its own may hold. One that
+// was deleted after a failed restore does not count, since the server would have gone on without it.
 func (v *view) strayInKeptState() (id string, ok bool) {
-	isKept := v.FSM == Kept || v.FSM == KeptOrDurable && v.IsInDoubt // only a kept FSM is recorded in doubt
-	if !isKept || !v.mayHoldStray() {
+	if !v.mayHaveKeptFSM() {
 		return "", false
 	}
-	// Ordinarily the stray is pending. If none is recorded as stored, a recovery has dropped it.
-	stored := slices.IndexFunc(v.Strays, func(x Stray) bool { return x.State == Stored })
-	isSuspect := func(s shown) bool { return s.role == pending || s.role == dropped && stored < 0 }
-	if s := v.all.first(isSuspect); s.Snapshot != nil {
+	if s := v.all.first(v.wasOnItsWay); s.Snapshot != nil {
 		return s.ID, true
 	}
-	// A custom store that lists nothing may be hiding it. Otherwise it was deleted after its restore
-	// had failed, and the server would have gone on.
-	if stored >= 0 && len(v.all) == 0 && !v.Strays[stored].IsKnownByID {
-		return v.Strays[stored].ID, true
+	// A custom store that lists nothing may be hiding the stray.
+	i := slices.IndexFunc(v.Strays, func(x Stray) bool { return x.State == Stored && !x.IsKnownByID })
+	if i >= 0 && v.IsInDoubt && len(v.all) == 0 {
+		return v.Strays[i].ID, true
 	}
 	return "", false
+}
+
+// mayHaveKeptFSM reports whether entries would be applied to an FSM of the kind Kept. Without the
+// FSM the record tells, because only that kind is recorded in doubt.
+func (v *view) mayHaveKeptFSM() bool {
+	if v.FSM == KeptOrDurable {
+		return v.Purpose == ToRecover && (v.IsInDoubt || v.MayOmitDoubt)
+	}
+	return v.FSM == Kept
 }
