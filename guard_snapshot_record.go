@@ -37,8 +37,8 @@ import (
 //     to be committed. B is the last committed entry, if a leader contradicts it. While an older
 //     snapshot of the leader replaces the current one, C and D are the last entries of the current
 //     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of the leader's,
-//     unless the stored term has risen above N. The line may go on with "base E FORCED DOUBT": the
-//     last entry of the current snapshot, whether a recovery has made that with new members, and
+//     unless the stored term has risen above N. The line may go on with "base E MEMBERS DOUBT": the
+//     last entry of the current snapshot, its membersOf if a recovery has made it or else 0, and
 //     whether an FSM that keeps its state is in doubt. Releases up to 14 ignore that part, and drop
 //     it with their first write.
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
@@ -259,7 +259,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 // These are the formats of the lines that hold the historyRecord.
 const (
 	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
-	baseFormat      = " base %d@%d %t %t" // continues that line
+	baseFormat      = " base %d@%d %d %t" // continues that line
 	abandonedFormat = "abandoned %d"
 	noDataFormat    = "blank %d@%d"
 )
@@ -268,8 +268,8 @@ const (
 func (u *snapshotRecord) save(s StableStore) error {
 	lines := append([]string{u.BaseID}, u.linesOfFaults()...)
 	var base string
-	if len(u.Strays) > 0 || u.IsInDoubt || u.HasForcedBase || u.history.replacedSnapshot.index > 0 { // otherwise no decision needs it
-		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.HasForcedBase, u.IsInDoubt)
+	if len(u.Strays) > 0 || u.IsInDoubt || u.ForcedMembers != 0 || u.history.replacedSnapshot.index > 0 { // otherwise no decision needs it
+		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.ForcedMembers, u.IsInDoubt)
 	}
 	if m := u.history; m != (historyRecord{}) || base != "" {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
@@ -309,7 +309,7 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.unfinishedCopyTerm); err == nil {
 			u.history = m
 			if i := strings.Index(line, " base "); i >= 0 {
-				_, err := fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.HasForcedBase, &u.IsInDoubt)
+				_, err := fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.ForcedMembers, &u.IsInDoubt)
 				u.MayOmitDoubt = err != nil
 			}
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {

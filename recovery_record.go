@@ -3,9 +3,6 @@ package raft
 import (
 	"errors"
 	"fmt"
-	"slices"
-
-	"github.com/hashicorp/raft/internal/storage/logbase"
 )
 
 // This file corrects the snapshotRecord during a recovery, so that the next start uses the
@@ -40,6 +37,7 @@ func (s *baseSearch) recordRecovery(stable StableStore, recovered *SnapshotMeta,
 	record := snapshotRecord{history: history}
 	last := lastEntryOf(recovered)
 	record.Adopt(recovered.ID, last.entry())
+	mayMislead := old.history.replacedSnapshot.index > 0
 	if old.hasFaults() {
 		// Search again, because writing the snapshot may have renamed or removed others.
 		old.BaseID, old.BaseEnd = record.BaseID, record.BaseEnd
@@ -48,14 +46,14 @@ func (s *baseSearch) recordRecovery(stable StableStore, recovered *SnapshotMeta,
 			return err
 		}
 		record.Record, record.items = now.facts.After(recovered.ID, last.entry()), old.items.withoutFailure(last, recovered.ID)
-		if strays := now.straysIn(record.Record); len(strays) > 0 && len(snapshotsEndingAt(now.listed, last)) == 0 {
+		strays := now.straysIn(record.Record)
+		if len(strays) > 0 && len(snapshotsEndingAt(now.listed, last)) == 0 {
 			return fmt.Errorf("the snapshot store does not list it, but %s, which the recovery could not use: "+
 				"remove that one from the store, and repeat the recovery", strays[0])
 		}
+		mayMislead = mayMislead || len(strays) > 0 || len(old.items) > 0 || record.differsFrom(old)
 	}
-	members := membersOf(recovered.Configuration)
-	record.HasForcedBase = slices.ContainsFunc(s.facts.Snapshots, func(old *logbase.Snapshot) bool { return old.Members != "" && old.Members != members })
-	mayMislead := old.hasFaults() || old.history.replacedSnapshot.index > 0
+	record.ForcedMembers = membersOf(recovered.Configuration)
 	if err := record.save(stable); mayMislead {
 		return err
 	}

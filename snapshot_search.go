@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"slices"
 	"strings"
@@ -154,14 +155,14 @@ func (s *baseSearch) describeSnapshot(meta *SnapshotMeta, isDamaged bool) {
 	s.facts.Snapshots, s.metas[shown] = append(s.facts.Snapshots, shown), meta
 }
 
-// membersOf returns a text that is the same for the same servers in any order, and empty for none.
-func membersOf(c Configuration) string {
+// membersOf returns a checksum that is the same for the same servers in any order, and 0 for none.
+func membersOf(c Configuration) uint32 {
 	var servers []string
 	for _, server := range c.Servers {
-		servers = append(servers, fmt.Sprint(server))
+		servers = append(servers, fmt.Sprintf("%d %s %s", server.Suffrage, server.ID, server.Address))
 	}
 	slices.Sort(servers)
-	return strings.Join(servers, " ")
+	return crc32.ChecksumIEEE([]byte(strings.Join(servers, "\n")))
 }
 
 // --- Trying the choice

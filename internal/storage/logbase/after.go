@@ -26,7 +26,7 @@ func (f Facts) AfterRecoveryWithoutFSM(chosen *Snapshot) Record {
 // dropAllBut returns the record without its doubt, and with the shown strays under their present
 // IDs. All strays are dropped, except the chosen snapshot.
 func (v *view) dropAllBut(chosen *Snapshot) Record {
-	r := Record{BaseID: v.BaseID, BaseEnd: v.BaseEnd, HasForcedBase: v.HasForcedBase, unknownLines: v.unknownLines}
+	r := Record{BaseID: v.BaseID, BaseEnd: v.BaseEnd, ForcedMembers: v.ForcedMembers, unknownLines: v.unknownLines}
 	for _, x := range v.Strays {
 		if v.mayBeHidden(x) {
 			x.State = Dropped

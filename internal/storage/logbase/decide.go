@@ -34,7 +34,7 @@ func Decide(f Facts) Decision {
 		d.Refusal = v.refusalOfLogAlone(candidates, workable, d.Newest)
 		return d
 	}
-	d.Use, d.Restores = chosen.Snapshot, v.mustRestore(chosen)
+	d.Use, d.Restores = chosen.Snapshot, v.mustRestore()
 	d.SetsBack = d.Restores && v.needsOnlyPosition() && d.Newest != nil && !chosen.End.atLeast(d.Newest.End)
 	d.IsStray = chosen.role == dropped || v.wasOnItsWay(chosen)
 	return d
@@ -132,11 +132,11 @@ func (v *view) hasOldMembers(s shown) bool {
 // isRecoveryAfter reports whether later comes from a recovery that has replaced the members of s.
 // Other programs don't record that, but only a recovery gives one entry two lists of members.
 func (v *view) isRecoveryAfter(later, s shown) bool {
-	if later.Snapshot == v.base && v.HasForcedBase {
-		return later.End.atLeast(s.End)
+	differsFrom := func(members uint32) bool { return members != 0 && s.Members != 0 && members != s.Members }
+	if later.Snapshot == v.base && v.ForcedMembers != 0 {
+		return later.End.atLeast(s.End) && differsFrom(v.ForcedMembers)
 	}
-	hasOtherMembers := later.Members != "" && s.Members != "" && later.Members != s.Members
-	return later.role == trusted && later.End == s.End && hasOtherMembers
+	return later.role == trusted && later.End == s.End && differsFrom(later.Members)
 }
 
 func (v *view) hasConfigurationAfter(e Entry) bool {
@@ -171,8 +171,8 @@ func (v *view) needsOnlyPosition() bool {
 	return v.Purpose != ToRecover && (v.FSM == Kept || v.FSM == KeptOrDurable)
 }
 
-func (v *view) mustRestore(chosen shown) bool {
-	mayBeSpoilt := v.current.has(func(s shown) bool { return s.role == dropped && s.End.atLeast(chosen.End) })
+func (v *view) mustRestore() bool {
+	mayBeSpoilt := v.current.has(func(s shown) bool { return s.role == dropped })
 	return !v.needsOnlyPosition() || v.mayHoldStray() || mayBeSpoilt
 }
 

@@ -13,7 +13,7 @@ import (
 //   - record has the stored lines, separated by commas, and the words "base ID [E]", "forced", "doubt"
 //     and "earlier" for its other fields.
 //   - snapshots are "ID E", separated by commas, and may be followed by damaged, unfinished, failed
-//     or members=LIST.
+//     or members=N.
 //   - log has entries, or ranges of them such as 1-5@2. A * marks a configuration.
 //   - other has the remaining facts; see setOther. The term is 9 unless it is given.
 type row struct {
@@ -99,14 +99,15 @@ var decisions = []row{
 	{"broken", "it has failed", "", "own 7@1 failed, b 3@1", "4-9@1", "", "restore b"},
 	{"broken", "it is damaged", "", "own 7@1 damaged, b 3@1", "4-9@1", "", "restore b"},
 
-	{"old members", "the recovery's has failed", "base new 7@1, forced", "new 7@1 failed, old 7@1", "", "", "refuse none works"},
-	{"old members", "it is damaged", "base new 7@1, forced", "old 7@1, new 7@1 damaged", "", "", "refuse short old 0@0"},
-	{"old members", "its log was not deleted", "base new 7@1, forced", "new 7@1 failed, old 3@1", "4-7@1", "", "refuse none works"},
-	{"old members", "another program has recovered it", "", "new 7@1 members=a failed, old 7@1 members=abc", "", "", "refuse none works"},
-	{"old members", "not if they are the same", "base new 7@1", "new 7@1 members=a failed, old 7@1 members=a", "", "", "restore old"},
-	{"old members", "not if an entry may have changed them", "", "new 7@1 members=a failed, old 3@1 members=abc", "4-7@1", "", "restore old"},
-	{"old members", "not if the log has newer ones", "base new 7@1, forced", "new 7@1 failed, old 7@1", "8@5 9@5*", "", "restore old"},
-	{"old members", "not in a recovery", "base new 7@1, forced", "new 7@1 failed, old 7@1", "", "recovery", "restore old"},
+	{"old members", "the recovery's has failed", "base new 7@1, forced", "new 7@1 failed, old 7@1 members=3", "", "", "refuse none works"},
+	{"old members", "it is damaged", "base new 7@1, forced", "old 7@1 members=3, new 7@1 damaged", "", "", "refuse short new 0@0"},
+	{"old members", "its log was not deleted", "base new 7@1, forced", "new 7@1 failed, old 3@1 members=3", "4-7@1", "", "refuse none works"},
+	{"old members", "another program has recovered it", "", "new 7@1 members=1 failed, old 7@1 members=3", "", "", "refuse none works"},
+	{"old members", "not if they are the same", "base new 7@1", "new 7@1 members=1 failed, old 7@1 members=1", "", "", "restore old"},
+	{"old members", "not after a repeated recovery", "base new 7@1, forced", "first 7@1 members=1, old 7@1 members=3, new 7@1 damaged", "", "", "restore first"},
+	{"old members", "not if an entry may have changed them", "", "new 7@1 members=1 failed, old 3@1 members=3", "4-7@1", "", "restore old"},
+	{"old members", "not if the log has newer ones", "base new 7@1, forced", "new 7@1 failed, old 7@1 members=3", "8@5 9@5*", "", "restore old"},
+	{"old members", "not in a recovery", "base new 7@1, forced", "new 7@1 failed, old 7@1 members=3", "", "recovery", "restore old"},
 
 	{"short", "the log ends before the newest", "", "own 7@1 failed, b 3@1", "4-5@1", "", "refuse short own 5@1"},
 	{"short", "the log is another history's", "", "own 7@2 failed, b 3@1", "3@2 4-9@2", "", "refuse short own 3@1"},
@@ -130,7 +131,7 @@ var decisions = []row{
 	{"doubt", "the sink was never closed", "base b 3@1, closing 7@1", "b 3@1", "4@1", "kept", "keep b"},
 
 	{"spoilt", "a rollback was interrupted", "base b 3@1, x, refused x", "x 7@1, b 3@1", "4@1", "kept", "restore b"},
-	{"spoilt", "not by an older stray", "base b 9@2, x, refused x", "b 9@2, x 7@1", "", "kept", "keep b"},
+	{"spoilt", "a state replacement has failed", "base own 9@3, x, refused x", "own 9@3, x 5@2", "", "replacing kept", "restore own, no log"},
 
 	{"none works", "a trusted one has failed", "", "own 7@1 failed", "1-9@1", "", "refuse none works"},
 	{"none works", "a stray has displaced the base", "base b 3@1, x", "x 7@1 failed", "", "", "refuse none works"},
@@ -278,7 +279,7 @@ func parseRecord(t *testing.T, text string) (r Record) {
 	for line := range strings.SplitSeq(text, ", ") {
 		switch words := strings.Fields(line); {
 		case line == "forced":
-			r.HasForcedBase = true
+			r.ForcedMembers = 1
 		case line == "earlier":
 			r.MayOmitDoubt = true
 		case line == "doubt":
@@ -303,7 +304,7 @@ func parseSnapshot(t *testing.T, text string) *Snapshot {
 		IsDamaged: has("damaged"), IsUnfinished: has("unfinished"), HasFailed: has("failed")}
 	for _, word := range words {
 		if members, ok := strings.CutPrefix(word, "members="); ok {
-			s.Members = members
+			s.Members = uint32(number(t, members))
 		}
 	}
 	return s

@@ -49,7 +49,7 @@
 //	contradicted The server has reached a later term at or below its index, and it is not pending.
 //	redundant    It is unfinished, and an older snapshot and the log have the same entries.
 //	broken       It is damaged, or the caller has tried it in vain.
-//	old members  It precedes a recovery whose own snapshot is broken. A recovery may use it.
+//	old members  A recovery has replaced its members, and that one's snapshot is broken. Another may use it.
 //	short        It and the log don't reach the newest snapshot. Two rules make an exception:
 //	held           A DurableFSM that is being recovered reaches that snapshot itself.
 //	tolerated      The caller only inspects, or a start finds no term, so that the log may be in memory.
@@ -58,7 +58,7 @@
 // it does so in two cases:
 //
 //	doubt        The record has the FSM in doubt, or the store shows a stray that was on its way.
-//	spoilt       The store shows a dropped stray that is no older, whose restore may have failed halfway.
+//	spoilt       The store shows a dropped stray, whose restore may have failed halfway.
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //

@@ -20,7 +20,7 @@ type Snapshot struct {
 	ID  string
 	End Entry // its last entry
 
-	Members string // its servers in any form that can be compared; empty if they are unknown
+	Members uint32 // a checksum of its servers; 0 if they are unknown
 
 	IsDamaged    bool // its metadata is unusable
 	IsUnfinished bool // its Persist has failed, or was interrupted

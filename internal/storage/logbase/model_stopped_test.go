@@ -1,9 +1,6 @@
 package logbase
 
-import (
-	"slices"
-	"strconv"
-)
+import "slices"
 
 // This file has what can happen to the model's server while it is stopped, and judges the results.
 
@@ -93,7 +90,7 @@ func (w *world) facts(hidden string) Facts {
 	}
 	for _, s := range w.list() {
 		if s.id != hidden {
-			f.Snapshots = append(f.Snapshots, &Snapshot{ID: s.id, End: s.end, Members: strconv.Itoa(int(s.members))})
+			f.Snapshots = append(f.Snapshots, &Snapshot{ID: s.id, End: s.end, Members: uint32(s.members) + 1})
 		}
 	}
 	return f

@@ -55,8 +55,8 @@ type Record struct {
 	BaseID  string
 	BaseEnd Entry
 
-	// HasForcedBase is true if a recovery has made the base, and older snapshots have other members.
-	HasForcedBase bool
+	// ForcedMembers is the Snapshot.Members of the base if a recovery has made that, and otherwise 0.
+	ForcedMembers uint32
 
 	Strays []Stray // oldest first
 
@@ -109,7 +109,9 @@ func (r *Record) Forget(id string, end Entry) (hasChanged bool) {
 
 // Adopt makes a snapshot whose state the FSM has the base.
 func (r *Record) Adopt(id string, end Entry) {
-	r.HasForcedBase = r.HasForcedBase && end == r.BaseEnd
+	if end != r.BaseEnd {
+		r.ForcedMembers = 0
+	}
 	r.BaseID, r.BaseEnd = id, end
 	r.Forget(id, end)
 }
