@@ -26,12 +26,15 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 // Wait is like [Replica.Read], but blocks until done returns true for a state, and returns that
 // state. It calls done on the caller's goroutine, with the current state and then after changes.
 //
-// Wait may skip states, so wait for a condition that lasts, such as a version number above a known
-// one. Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server
-// that is cut off from the leader sees no changes, so give ctx a deadline. When ctx ends, Wait
-// returns its error and no state. A long poll can then call Read with a new context, to tell an
-// unchanged state from a lost leader. Only the first read fails with [raft.ErrRemoved]: if the
-// server is removed later, Wait goes on waiting.
+// Wait may skip states, so wait for a condition that lasts, such as a revision other than a known
+// one. The restore of a backup takes the state's revisions back, so a wait for a higher one can
+// miss writes. A counter then also repeats its values, so take revisions from [Tx].Index.
+//
+// Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server that is
+// cut off from the leader sees no changes, so give ctx a deadline. When ctx ends, Wait returns its
+// error and no state. A long poll can then call Read with a new context, to tell an unchanged state
+// from a lost leader. Only the first read fails with [raft.ErrRemoved]: if the server is removed
+// later, Wait goes on waiting.
 func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
 	notifier := &r.fsm.notifier
 	notifier.numWaiters.Add(1)

@@ -27,5 +27,7 @@
 // server's environment variable LOCKS_ADMIN_TOKEN.
 //
 // The restore of a backup ends all later leases without telling their owners, but tokens keep
-// rising. A recovery (raftctl recover) may lose committed entries, and can make tokens go back.
+// rising in that cluster. They can go back in a new cluster that replaces it within 72 minutes of
+// two restores; restore twice there too. A recovery (raftctl recover) may lose committed entries,
+// and can also make tokens go back.
 package main
