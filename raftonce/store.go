@@ -24,9 +24,7 @@ type Store interface {
 type Map map[string][]byte
 
 // Clone returns a copy for FSM.Snapshot, which may be encoded while Apply goes on with the
-// original.
-
-// Clone returns a shallow copy, which is enough because values are never modified in place.
+// original. The copy is shallow, which is enough because values are never modified in place.
 func (m Map) Clone() Map { return maps.Clone(m) }
 
 // Get returns a copy of the key's value, or nil.
