@@ -23,6 +23,17 @@ import (
 // Most reasons need a fitter voter. Servers report their drawbacks, the reasons why they should not
 // lead, in heartbeat responses. Package internal/protocol/health orders those strictly, so that
 // transfers cannot cycle. A server with drawbacks also campaigns later (shouldDelayCampaign).
+//
+// Each attempt holds up writes, so the next waits for up to ten election timeouts. After low space,
+// a hung FSM, AvoidLeadership or a priority it waits for a minute, which doubles whenever the
+// successor soon loses the leadership. A busy leader that is being drained, or has AvoidLeadership,
+// may get the leadership back from a voter that is far behind.
+//
+// A leader with an inherited backlog stays if all voters are behind, or if a restore has reached it
+// first. If it hands over, the calls of Apply and Barrier that it has committed fail a minute
+// later, unless its FSM has got through the earlier terms by then. A leader that a caller has
+// chosen yields after its minute only to a voter that is known to keep up. A blind transfer gains
+// nothing if all voters are far behind, and the calls of that minute fail.
 var transferReasons = [...]transferReason{
 	diskStalls: {
 		holds: func(l *leadership) bool { return l.autoTransfer.probeIndex > 0 },
@@ -410,6 +421,17 @@ func (a *autoTransfer) mayTransferBlindly() bool {
 // Most disks pause occasionally and recover. A leader change costs a service more than such a
 // pause, so a server whose disk recovered soon after a transfer waits longer the next time. A stall
 // counts as a drawback for a minute, or for up to an hour after repeated long stalls.
+//
+// Until the transfer, followers apply nothing that the leader has not stored, except in groups. A
+// committed membership change waits until the leader steps down, unless the FSM is a
+// ConfigurationStore. Followers with equally slow disks do not keep a leader in place whose log
+// store modifies entries. If the write has hung for five seconds and nobody can take over, new
+// calls of Apply time out, and earlier ones wait for the disk.
+//
+// A server whose disk hangs keeps the requests that wait for it, which on a host are about 4,000
+// calls. One behind a link that is too slow for the load likewise keeps several hundred abandoned
+// connections. If the transport has no pipeline, syncs that take over twice its timeout make the
+// requests shrink, so that a write takes up to five times as long.
 
 // diskCheckAt returns when the leader must next check its disk for a stall, or the zero time if
 // there is nothing to check. For groups, the Coordinator decides whether the disk stalls.

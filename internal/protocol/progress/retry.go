@@ -14,6 +14,12 @@ import (
 // have been prompt until now. A needless attempt costs a dial, the bytes, and up to one more sync
 // of the follower. Each attempt and each late answer therefore begins a pause without attempts,
 // and the pause doubles with each attempt that has not helped.
+//
+// In two rare cases a needless attempt costs more. If the leader's uplink falls to about 1 Mbit/s
+// under commands of 512 KiB, one is sent twice: that write takes 13 s instead of 5, and the leader
+// may step down. And on a service's own transport, the attempt can take the only open connection
+// from the heartbeats. If a slow sync coincides with dials of over half a second, the leader then
+// steps down.
 type EarlyRetry struct {
 	carried     int           // the most bytes in flight since the last answer that was not prompt
 	last        time.Duration // how long the last answer took
