@@ -42,6 +42,22 @@ import (
 //
 // The guard can't keep C from electing itself and taking writes before any leader has reached it,
 // because C then looks exactly like a real cluster of one.
+//
+// A server that makes the record at the first request keeps waiting if its addition is then undone
+// or lost, or if the leader expected another ID at its address. Two such servers that add each
+// other can both end up waiting. Three that do so within a few round trips can stay apart, although
+// hashicorp/raft merges them.
+//
+// The record is missing with a store that refuses added keys, and after an upgrade from
+// hashicorp/raft or release 5. The server then goes by its stored vote, because a real sole voter
+// has voted for itself in the term of its last entry:
+//
+//   - If it voted for another server in that term, or did not vote and has a cluster ID, it does
+//     not lead. It needs a recovery if the others are lost.
+//   - If it did not vote, but has no cluster ID or an outdated stable store, it waits ten election
+//     timeouts for a leader, and then leads.
+//   - If it voted for itself, or cast any vote under hashicorp/raft, which stores no ID with a
+//     vote, it leads alone.
 
 // soleVoterGuard records that a sole voter has followed another leader, and so must not lead alone
 // (R43). It also keeps the evidence that stands in for that record after an upgrade.

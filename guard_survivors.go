@@ -45,6 +45,23 @@ import (
 // final, because it may be outdated, and would then lock its server out. Refusing senders without
 // data (rule 3) may not protect a server that has only a snapshot known to be committed, and no
 // command after it, because clusters without commands take such snapshots too.
+//
+// That concerns a survivor that was not recovered, or whose recovery has failed to delete the log.
+// Nor does rule 3 help if the leader can't say that it has no data, because it runs hashicorp/raft
+// or release 7 or older, has a transport that drops added fields, or was recovered with a store
+// that refuses added keys. Where the rule does hold, the refusal ends with that leader's first
+// write or snapshot, unless the two have different final IDs.
+//
+// Under rule 2, a server without data puts its campaign off by four heartbeat timeouts. It may
+// still fail to get the survivor's state, which loses nothing: if it uses LeaseReads and still has
+// a leader, or if its DurableFSM has recorded a membership change. It also passes for up to date if
+// it was recovered itself or has no cluster ID, and its last index and term equal the survivor's.
+//
+// Suppose that a member was recovered alone and has led, while its cluster went on. If it is
+// recovered again with the cluster's list, it deposes the leader, and the winner of the next
+// election overwrites the other side. The other members get ten election timeouts to elect one of
+// themselves. But one that has seen no leader since its start, or was recovered at about the same
+// time, votes for the recovered server at once.
 
 // hasJumped reports whether a recovery lies between an entry and a later term. Nothing else raises
 // the term by as much as recoveryTermJump.
