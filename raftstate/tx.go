@@ -54,10 +54,19 @@ const maxTimerSize = 64 << 10
 // short one may wait for up to a minute behind a long one. While the servers' clocks differ by at
 // most five seconds, the timer's command sees no Time before tx.Time plus d.
 //
+// A timer of the first kind fires at most six seconds late, because up to a minute of d counts only
+// from the commit. One of the second kind, which includes an entry that arrives over five seconds
+// late, follows a correction of the clock within five seconds. It waits at most five seconds more
+// than the longer of d and a minute, and within that bound is late by the lag of the leader's
+// clock. Any timer is also late by a pause of the process or the machine, and behind a backlog: up
+// to 256 timers fire, and 1,024 keys expire, in a round trip. A server that restarts more than once
+// a minute fires no timer of a minute or more, and no loaded one with a later deadline.
+//
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that
 // only sets the timers, and one that does the work and may fail. If the command panics in the
-// leader's dry run, the leader logs that, and tries again every minute.
+// leader's dry run, the leader logs that, and tries again every minute. After a restore, a timer of
+// a new version waits until all servers have that version. Other timers overtake both.
 //
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
