@@ -26,7 +26,8 @@ import (
 //
 // A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
 // Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
-// systems that remember tokens. The same holds for a cluster or group that is created anew.
+// systems that remember tokens. The same holds for a cluster or group that is created anew;
+// [Raft.Restore] says when one restore is not enough there.
 //
 // A service that has no commands at all must start its servers with a join list, or apply one
 // command. A log without commands gives way to a server that has lost its disk and bootstraps
