@@ -26,6 +26,12 @@ import (
 //
 // A candidate that a majority has rejected retries before its ElectionTimeout, with a growing
 // delay.
+//
+// A write that a follower was forwarding waits up to an ElectionTimeout more if the dead leader's
+// address does not refuse connections promptly, or if the errors of a custom Forward don't match
+// syscall.ECONNREFUSED. If a living leader's proxy refuses connections until another is elected,
+// such a write ends with an unknown outcome. If nobody writes, and a follower restarts between two
+// heartbeats, its first read can wait for a HeartbeatTimeout.
 
 // connectionsLostEvent reports that the last connection from another server to this one has closed.
 type connectionsLostEvent struct{ from ServerID }
