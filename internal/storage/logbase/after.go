@@ -9,7 +9,7 @@ func (f Facts) After(id string, end Entry) Record {
 	r := v.dropAllBut(nil)
 	r.Adopt(id, end)
 	if newest := v.newestReached(v.current); v.IsInDoubt && v.needsOnlyPosition() && newest != nil && !end.atLeast(newest.End) {
-		r.IsInDoubt, r.setBackFrom = true, newest.End
+		r.IsInDoubt, r.doubtEndsAt = true, newest.End
 	}
 	return r
 }

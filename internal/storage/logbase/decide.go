@@ -34,7 +34,7 @@ func Decide(f Facts) Decision {
 		d.Refusal = v.refusalOfLogAlone(candidates, workable, d.Newest)
 		return d
 	}
-	d.Use, d.Restores = chosen.Snapshot, v.mustRestore()
+	d.Use, d.Restores = chosen.Snapshot, v.mustRestore(chosen)
 	d.SetsBack = d.Restores && v.needsOnlyPosition() && d.Newest != nil && !chosen.End.atLeast(d.Newest.End)
 	d.IsStray = chosen.role == dropped || v.wasOnItsWay(chosen)
 	return d
@@ -171,11 +171,16 @@ func (v *view) needsOnlyPosition() bool {
 	return v.Purpose != ToRecover && (v.FSM == Kept || v.FSM == KeptOrDurable)
 }
 
-func (v *view) mustRestore() bool {
-	mayBeSpoilt := v.current.has(func(s shown) bool { return s.role == dropped })
-	return !v.needsOnlyPosition() || v.mayHoldStray() || mayBeSpoilt
+func (v *view) mustRestore(chosen shown) bool {
+	return !v.needsOnlyPosition() || v.IsInDoubt || v.current.has(func(s shown) bool { return v.mayHaveSpoilt(s, chosen) })
 }
 
-// mayHoldStray reports whether the FSM, if it keeps its state, may hold all or part of a stray. A
-// restore goes ahead even if the doubt can't be stored, and earlier releases store none.
-func (v *view) mayHoldStray() bool { return v.IsInDoubt || v.all.has(v.wasOnItsWay) }
+// mayHaveSpoilt reports whether a state that is not recorded in doubt may hold a part of a stray. A
+// restore goes ahead even if the doubt can't be stored, and a crash may interrupt a rollback. An
+// older stray has been overtaken, unless an earlier release has refused it in a state replacement.
+func (v *view) mayHaveSpoilt(s, chosen shown) bool {
+	if s.End.atLeast(chosen.End) {
+		return s.role == dropped || v.wasOnItsWay(s)
+	}
+	return s.role == dropped && v.MayOmitDoubt
+}

@@ -57,8 +57,8 @@
 // The FSM restores that snapshot, unless it keeps its state, and this is no recovery. Even then
 // it does so in two cases:
 //
-//	doubt        The record has the FSM in doubt, or the store shows a stray that was on its way.
-//	spoilt       The store shows a dropped stray, whose restore may have failed halfway.
+//	doubt        The record has the FSM in doubt.
+//	spoilt       The store shows a stray that is no older, whose restore may have stopped halfway.
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //

@@ -84,7 +84,7 @@ type process struct {
 	// The record in memory; see world.record.
 	strays            [6]Stray
 	baseID            string
-	base, setBackFrom Entry
+	base, doubtEndsAt Entry
 	isInDoubt         bool
 	isUnsaved         bool
 
@@ -123,13 +123,13 @@ func label(e Entry) string { return string([]byte{'0' + byte(e.Index), '@', '0' 
 
 func (w *world) record() Record {
 	strays := w.strays[:slices.Index(w.strays[:], Stray{})]
-	return Record{BaseID: w.baseID, BaseEnd: w.base, Strays: slices.Clone(strays), IsInDoubt: w.isInDoubt, setBackFrom: w.setBackFrom}
+	return Record{BaseID: w.baseID, BaseEnd: w.base, Strays: slices.Clone(strays), IsInDoubt: w.isInDoubt, doubtEndsAt: w.doubtEndsAt}
 }
 
 func (w *world) setRecord(r Record) {
 	w.strays = [6]Stray{}
 	copy(w.strays[:5], r.Strays)
-	w.baseID, w.base, w.setBackFrom, w.isInDoubt = r.BaseID, r.BaseEnd, r.setBackFrom, r.IsInDoubt
+	w.baseID, w.base, w.doubtEndsAt, w.isInDoubt = r.BaseID, r.BaseEnd, r.doubtEndsAt, r.IsInDoubt
 }
 
 // edit changes the record in memory, and queues it for writing.

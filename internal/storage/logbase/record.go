@@ -66,10 +66,9 @@ type Record struct {
 
 	unknownLines []string // those of a later release, which are stored again
 
-	// setBackFrom is the last entry of a broken snapshot, if a start has restored an older one into
-	// an FSM that keeps its state. The next start might use the newer one without restoring it, so
-	// the doubt lasts until the base has caught up.
-	setBackFrom Entry
+	// doubtEndsAt is an entry that the base must reach before the doubt can end. It is set if the
+	// FSM was given a snapshot older than one that the next start might use without restoring it.
+	doubtEndsAt Entry
 }
 
 // maxStrays limits the size of the record. The oldest strays are forgotten first.
@@ -126,14 +125,24 @@ func (r *Record) Settle(isOnItsWay func(end Entry) bool) (hasChanged bool) {
 		case isOnItsWay(x.End):
 			willRestore = true
 		default:
-			r.Strays = slices.Clone(r.Strays)
-			r.Strays[i].State, hasChanged = Dropped, true
+			r.drop(i)
+			hasChanged = true
 		}
 	}
-	if r.IsInDoubt && !willRestore && r.BaseEnd.atLeast(r.setBackFrom) {
+	if r.IsInDoubt && !willRestore && r.BaseEnd.atLeast(r.doubtEndsAt) {
 		r.IsInDoubt, hasChanged = false, true
 	}
 	return hasChanged
+}
+
+// drop gives up a stray. If that is older than the base, as in a state replacement, no start would
+// suspect it, so the doubt lasts as long as this base.
+func (r *Record) drop(i int) {
+	r.Strays = slices.Clone(r.Strays)
+	r.Strays[i].State = Dropped
+	if !r.Strays[i].End.atLeast(r.BaseEnd) {
+		r.doubtEndsAt = Entry{r.BaseEnd.Index + 1, r.BaseEnd.Term}
+	}
 }
 
 // HasStray reports whether a snapshot may be a stray.

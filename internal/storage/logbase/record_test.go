@@ -78,3 +78,14 @@ func TestDoubtOfAnFSMThatWasSetBackEndsWithANewBase(t *testing.T) {
 		}
 	}
 }
+
+func TestDoubtOutlastsAFailedStateReplacement(t *testing.T) {
+	r := parseRecord(t, "base own 9@3, doubt, listed 5@2 x, x")
+	if r.Settle(func(Entry) bool { return false }); !r.IsInDoubt {
+		t.Error("the doubt has ended")
+	}
+	r.Adopt("next", Entry{7, 4})
+	if r.Settle(nil); r.IsInDoubt {
+		t.Error("the doubt outlasts the base")
+	}
+}

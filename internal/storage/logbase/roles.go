@@ -127,11 +127,11 @@ func (v *view) isReached(s shown) bool {
 }
 
 // newestReached returns the newest of the snapshots that the server may have acknowledged, or nil.
-// Among several copies that is the base.
+// Among several copies it prefers a broken one, for a refusal to name.
 func (v *view) newestReached(among list) (newest *Snapshot) {
 	for _, s := range among.without(func(s shown) bool { return !v.isReached(s) }) {
 		isNewer := newest == nil || !newest.End.atLeast(s.End)
-		if isNewer || s.Snapshot == v.base && s.End == newest.End {
+		if isNewer || s.isBroken() && s.End == newest.End {
 			newest = s.Snapshot
 		}
 	}
