@@ -20,6 +20,9 @@ func (f Facts) AfterRecoveryWithoutFSM(chosen *Snapshot) Record {
 	v := newView(f)
 	r := v.dropAllBut(chosen)
 	r.IsInDoubt = v.IsInDoubt
+	if chosen != nil && v.roleOf(chosen) == trusted {
+		r.Forget(chosen.ID, chosen.End)
+	}
 	return r
 }
 

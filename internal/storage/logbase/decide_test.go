@@ -200,6 +200,15 @@ func TestRecoveryWithoutAnFSMLeavesTheChosenStrayPending(t *testing.T) {
 	}
 }
 
+// If the next start took the chosen snapshot for the dropped one, it would return to the replaced state.
+func TestRecoveryWithoutAnFSMDropsNoChosenCopy(t *testing.T) {
+	f := row{record: "base own 9@3, x", snapshots: "own 9@3, x 5@2 failed, old 5@2", log: "6-10@4", other: "replacing recovery"}.facts(t)
+	f.Record, f.Purpose = f.AfterRecoveryWithoutFSM(Decide(f).Use), ToStart
+	if got := describe(Decide(f)); got != "restore old" {
+		t.Errorf("the next start decides: %s", got)
+	}
+}
+
 // An ordinary start reads no entry twice.
 func TestOrdinaryDecisionReadsNoEntry(t *testing.T) {
 	f := row{snapshots: "own 7@1, b 3@1"}.facts(t)
