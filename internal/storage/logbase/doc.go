@@ -49,7 +49,8 @@
 //	contradicted The server has reached a later term at or below its index, and it is not pending.
 //	redundant    It is unfinished, and an older snapshot and the log have the same entries.
 //	broken       It is damaged, or the caller has tried it in vain.
-//	old members  A recovery has replaced its members, and that one's snapshot is broken. Another may use it.
+//	old members  It has the members from before a recovery, whose own snapshot is broken.
+//	             Another recovery may use it all the same.
 //	short        It and the log don't reach the newest snapshot. Two rules make an exception:
 //	held           A DurableFSM that is being recovered reaches that snapshot itself.
 //	tolerated      The caller only inspects, or a start finds no term, so that the log may be in memory.
