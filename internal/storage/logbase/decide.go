@@ -177,9 +177,10 @@ func (v *view) mustRestore(chosen shown) bool {
 
 // mayHaveSpoilt reports whether a state that is not recorded in doubt may hold a part of a stray. A
 // restore goes ahead even if the doubt can't be stored, and a crash may interrupt a rollback. An
-// older stray has been overtaken, unless an earlier release has refused it in a state replacement.
+// older stray has been overtaken, unless it is the leader's in a state replacement. After an
+// earlier release, any dropped one may have been that.
 func (v *view) mayHaveSpoilt(s, chosen shown) bool {
-	if s.End.atLeast(chosen.End) {
+	if s.End.atLeast(chosen.End) || s.End == v.Replacement.Replacing {
 		return s.role == dropped || v.wasOnItsWay(s)
 	}
 	return s.role == dropped && v.MayOmitDoubt

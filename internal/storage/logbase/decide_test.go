@@ -133,7 +133,8 @@ var decisions = []row{
 	{"spoilt", "not if the sink was never closed", "base b 3@1, closing 7@1", "b 3@1", "4@1", "kept", "keep b"},
 	{"spoilt", "not by a stray that was overtaken", "base b 9@2, x, refused x", "b 9@2, x 7@1", "", "kept", "keep b"},
 	{"spoilt", "not by one that an earlier release has left pending", "earlier, base b, x", "b 9@2, x 7@1", "", "kept", "keep b"},
-	{"spoilt", "but by one that it has refused", "earlier, base b, x, refused x", "b 9@2, x 7@1", "", "kept", "restore b"},
+	{"spoilt", "but by the leader's in a state replacement", "base own 9@3, closing 5@2", "own 9@3, x 5@2 damaged", "6-10@4", "replacing kept", "restore own, no log"},
+	{"spoilt", "and by one that an earlier release has refused", "earlier, base b, x, refused x", "b 9@2, x 7@1", "", "kept", "restore b"},
 
 	{"none works", "a trusted one has failed", "", "own 7@1 failed", "1-9@1", "", "refuse none works"},
 	{"none works", "a stray has displaced the base", "base b 3@1, x", "x 7@1 failed", "", "", "refuse none works"},

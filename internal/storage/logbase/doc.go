@@ -59,7 +59,7 @@
 // it does so in two cases:
 //
 //	doubt        The record has the FSM in doubt.
-//	spoilt       The store shows a stray that is no older, whose restore may have stopped halfway.
+//	spoilt       The store shows a stray that is not overtaken, whose restore may have stopped halfway.
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //
