@@ -69,6 +69,7 @@ var decisions = []row{
 	{"abandoned", "a newer one has displaced it", "base x, new", "new 12@3 failed, own 9@3", "6-10@4", "replacing", "refuse none works"},
 
 	{"passed", "the log has gone on", "base b 3@1, x, refused x", "x 7@1, b 3@1", "4-5@1", "", "restore b"},
+	{"passed", "while a copy of the base is being closed", "base b, x, refused x, listed 11@6 x, closing 10@6", "x 11@6, b 10@6", "", "", "restore stray b"},
 	{"passed", "there is no other snapshot", "x, refused x", "x 7@1", "1-5@1", "", "log alone"},
 	{"passed", "a pending one is in the log", "base b 3@1, x, refused x, y", "x 9@1, y 5@1", "4-5@1", "", "restore stray y"},
 
