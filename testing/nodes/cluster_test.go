@@ -305,6 +305,13 @@ func (c *cluster) cut(a, b *node) {
 	c.net.Cut(b.addr, a.addr)
 }
 
+// heal restores all cut links. A partition may last no virtual time at all, so heal first lets the
+// servers send what they have ready, and lose it.
+func (c *cluster) heal() {
+	synctest.Wait()
+	c.net.Heal()
+}
+
 // heartbeatsOnly lets heartbeats through but blocks the replication of entries, until
 // Intercept is called again.
 func (c *cluster) heartbeatsOnly() {

@@ -75,7 +75,7 @@ func TestNodeUncommittedIsNotRestored(t *testing.T) {
 			t.Errorf("restored %q", got)
 		}
 		c.leaderOf(c.others(lead)...).apply("b")
-		c.net.Heal()
+		c.heal()
 		c.expect("a", "b")
 	})
 }

@@ -240,7 +240,7 @@ func TestComparisonsAreScheduled(t *testing.T) {
 		lead.apply("b", "c")
 		c.must(lead.Snapshot())
 		settings[followers[0]].isWrong.Store(true)
-		c.net.Heal()
+		c.heal()
 		expect("a snapshot", time.Minute, 1)
 		c.wantMarked(followers[0])
 	})
@@ -281,7 +281,7 @@ func TestSlowDigestIsMissingAndEndsBeforeARestore(t *testing.T) {
 		lead.apply("a", "b")
 		c.must(lead.Snapshot())
 		settings[slow].hangs.Store(false)
-		c.net.Heal()
+		c.heal()
 		c.expect("a", "b")
 	})
 }

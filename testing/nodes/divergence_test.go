@@ -109,7 +109,7 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 			b.isolate(b.victim)
 			b.lead.apply("late")
 			time.Sleep(20 * time.Second)
-			b.net.Heal()
+			b.heal()
 			return b.victim
 		}, interval},
 		{"a field lost by Restore at a start", flaws{forgetsFees: true}, func(b *bank) *node {
@@ -121,7 +121,7 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 			b.isolate(b.victim)
 			b.lead.apply("c", "d")
 			b.must(b.lead.Snapshot())
-			b.net.Heal()
+			b.heal()
 			return b.victim
 		}, 0},
 		{"a write from outside", flaws{}, func(b *bank) *node {

@@ -83,7 +83,7 @@ func TestNodeReturnIsQuiet(t *testing.T) {
 			t.Errorf("term grew to %d in isolation, want %d", away.CurrentTerm(), term)
 		}
 		lead.apply("a")
-		c.net.Heal()
+		c.heal()
 		c.expect("a")
 		if lead.State() != raft.Leader || lead.CurrentTerm() != term {
 			t.Errorf("%v with term %d was disturbed", lead, lead.CurrentTerm())
@@ -112,7 +112,7 @@ func TestNodeOneWayPartition(t *testing.T) {
 				if lead.State() != raft.Leader || lead.CurrentTerm() != term {
 					t.Errorf("%v of term %d lost its lead, term is %d", lead, term, lead.CurrentTerm())
 				}
-				c.net.Heal()
+				c.heal()
 				c.expect("a")
 			})
 		})
@@ -127,7 +127,7 @@ func TestNodeHalfLostFollower(t *testing.T) {
 		followers[0].stop()
 		c.net.Cut(followers[1].addr, lead.addr)
 		time.Sleep(30 * time.Second)
-		c.net.Heal()
+		c.heal()
 		healed := time.Now()
 		c.leader().apply("a")
 		if took := time.Since(healed); took > 10*time.Second {
@@ -148,7 +148,7 @@ func TestNodePartialPartition(t *testing.T) {
 		if lead.State() != raft.Leader || lead.CurrentTerm() != term {
 			t.Errorf("%v, term %d, want a leader of term %d", lead, lead.CurrentTerm(), term)
 		}
-		c.net.Heal()
+		c.heal()
 		c.expect("a")
 	})
 }
@@ -171,7 +171,7 @@ func TestNodeMixedPreVote(t *testing.T) {
 			if took := time.Since(start); took > 15*time.Second {
 				t.Errorf("round %d: a leader after %v", i, took)
 			}
-			c.net.Heal()
+			c.heal()
 			c.converge()
 		}
 		c.expect(want...)
@@ -187,7 +187,7 @@ func TestNodeTransportWithoutPreVote(t *testing.T) {
 		lead.apply("a")
 		c.isolate(lead)
 		c.leaderOf(c.others(lead)...).apply("b")
-		c.net.Heal()
+		c.heal()
 		c.expect("a", "b")
 	})
 }

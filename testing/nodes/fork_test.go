@@ -59,7 +59,7 @@ func TestUnconfirmedStateIsHidden(t *testing.T) {
 				t.Error("Snapshot succeeds on an unconfirmed state")
 			}
 			c.leaderOf(c.others(old)...).apply("b")
-			c.net.Heal()
+			c.heal()
 			c.expect("a", "b")
 			if _, err := old.ReadIndex(soon(t)); err != nil {
 				t.Errorf("ReadIndex after the repair: %v", err)
@@ -103,7 +103,7 @@ func (c *cluster) loseMajority() (keeper, lead *node) {
 	followers[1].stop()
 	followers[1].wipe()
 	followers[1].bootstrap(c.configuration())
-	c.net.Heal()
+	c.heal()
 	c.isolate(keeper)
 	followers[1].start()
 	// This data loss is intended, so the check that all FSMs agree must not report it.
@@ -127,7 +127,7 @@ func (n *node) expectDispute() {
 func TestLastCopyIsKept(t *testing.T) {
 	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
 		keeper, lead := c.loseMajority()
-		c.net.Heal()
+		c.heal()
 		keeper.expectDispute()
 
 		lead.fill(10)
@@ -144,7 +144,7 @@ func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
 		keeper.restart()
-		c.net.Heal()
+		c.heal()
 		c.history.forget()
 		keeper.expectDispute()
 	})
@@ -158,7 +158,7 @@ func TestDisputeEnds(t *testing.T) {
 		for _, hasFSM := range []bool{false, true} {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {
 				keeper, _ := c.loseMajority()
-				c.net.Heal()
+				c.heal()
 				keeper.expectDispute()
 				c.stopAll()
 				c.history.forget()
@@ -175,7 +175,7 @@ func TestDisputeEnds(t *testing.T) {
 	t.Run("the last copy is given up", func(t *testing.T) {
 		bubble(t, options{}, func(t *testing.T, c *cluster) {
 			keeper, lead := c.loseMajority()
-			c.net.Heal()
+			c.heal()
 			keeper.expectDispute()
 			c.must(lead.RemoveServer(keeper.id, 0, 0))
 			keeper.stop()
@@ -204,7 +204,7 @@ func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 			survivor.recoverWith(hasFSM, raft.Configuration{Servers: []raft.Server{{ID: survivor.id, Address: survivor.addr}}})
 			survivor.start()
 			c.leaderOf(survivor).apply("b")
-			c.net.Heal()
+			c.heal()
 			c.must(survivor.AddNonvoter(leftOut.id, leftOut.addr, 0, 0))
 			c.expect("a", "b")
 		})
@@ -282,7 +282,7 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()
 		intact[0].stop()
-		c.net.Heal()
+		c.heal()
 		c.wait("the stop", func() bool { return stranded.State() == raft.Shutdown })
 		if text := stranded.Status().StoreError; !strings.Contains(text, "start this server again") {
 			t.Errorf("the stopped server says %q", text)
@@ -308,7 +308,7 @@ func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 			}
 			return nil
 		})
-		c.net.Heal()
+		c.heal()
 		intact[0].start()
 		c.wait("the successor", func() bool { return intact[0].State() == raft.Leader })
 		intact[0].apply("c")

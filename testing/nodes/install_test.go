@@ -97,7 +97,7 @@ func TestNodeInstallWhileApplying(t *testing.T) {
 		c.isolate(away)
 		lead.fill(20)
 		c.must(lead.Snapshot())
-		c.net.Heal()
+		c.heal()
 		time.Sleep(20 * time.Second)
 		away.fsm.apply.Release()
 		lead.apply("z")
@@ -150,7 +150,7 @@ func TestNodeInstallRefusalIsKnown(t *testing.T) {
 			if cuts {
 				c.isolate(late)
 				time.Sleep(2 * wireTimeout)
-				c.net.Heal()
+				c.heal()
 			}
 			late.fsm.restore.Release()
 			time.Sleep(10 * time.Second)
@@ -264,7 +264,7 @@ func TestNodeInstallOnDivergentLog(t *testing.T) {
 		lead.fill(50)
 		c.must(lead.Snapshot())
 		c.wait("the log to be compacted", func() bool { return lead.lacks(10) })
-		c.net.Heal()
+		c.heal()
 		want := c.converge()
 		c.must(lead.LeadershipTransferToServer(old.id, old.addr))
 		c.leaderOf(old).apply("z")

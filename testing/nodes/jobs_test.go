@@ -191,7 +191,7 @@ func TestJobGetsNoTokenFromAnUncommittedRestore(t *testing.T) {
 			t.Fatalf("Restore without a majority: %v", err)
 		}
 		next := c.leaderOf(c.others(old)...).startJob(untilDone).expect(1, "a")
-		c.net.Heal()
+		c.heal()
 		c.expect("a")
 		if j.expect(1, "a"); next.token <= first.token {
 			t.Errorf("the token %d follows %d", next.token, first.token)

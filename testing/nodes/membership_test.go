@@ -275,7 +275,7 @@ func TestNodeRemovedFollower(t *testing.T) {
 			if reachable && (gone.suffrage(gone.id) != "" || gone.State() != raft.Follower) {
 				t.Errorf("the removed server is %v in %v", gone, gone.GetConfiguration().Configuration())
 			}
-			c.net.Heal()
+			c.heal()
 			lead = c.leader()
 			term := lead.CurrentTerm()
 			time.Sleep(time.Minute)
@@ -329,7 +329,7 @@ func TestNodeChangeFallsBack(t *testing.T) {
 		c.wait("the change to be in force", func() bool { return old.suffrage("x") != "" })
 		c.want(f, raft.ErrLeadershipLost)
 		c.leaderOf(c.others(old)...).apply("a")
-		c.net.Heal()
+		c.heal()
 		c.expect("a")
 		if old.suffrage("x") != "" || old.GetConfiguration().Index() != 1 {
 			t.Errorf("configuration %d: %v", old.GetConfiguration().Index(), old.GetConfiguration().Configuration())
@@ -356,7 +356,7 @@ func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 		lead.Apply([]byte("a"), 0)
 		c.wait("the new server to have it", func() bool { return x.LastIndex() > before })
 		lead.stop()
-		c.net.Heal()
+		c.heal()
 		stale.start()
 		if next := c.leader(); next != x {
 			t.Errorf("%s leads, want %s", next.id, x.id)

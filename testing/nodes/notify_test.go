@@ -67,7 +67,7 @@ func TestNodeLeaderCh(t *testing.T) {
 			t.Errorf("%v on %v", v, lead)
 		}
 		c.leaderOf(followers...)
-		c.net.Heal()
+		c.heal()
 		c.converge()
 		next := c.leader()
 		c.must(next.LeadershipTransferToServer(lead.id, lead.addr))
@@ -115,7 +115,7 @@ func TestNodeObservers(t *testing.T) {
 
 		c.cut(lead, followers[1])
 		time.Sleep(2 * time.Second)
-		c.net.Heal()
+		c.heal()
 		time.Sleep(2 * time.Second)
 		silent := func(o raft.FailedHeartbeatObservation) bool {
 			return o.PeerID == followers[1].id && !o.LastContact.IsZero()
@@ -130,7 +130,7 @@ func TestNodeObservers(t *testing.T) {
 		c.isolate(lead)
 		next := c.leaderOf(followers...)
 		c.wait("the old leader to stand", func() bool { return lead.State() == raft.Candidate })
-		c.net.Heal()
+		c.heal()
 		c.wait("the old leader to follow", func() bool { return lead.leader() == next.addr })
 		synctest.Wait()
 		if got, want := states(), []raft.RaftState{raft.Follower, raft.Candidate, raft.Follower}; len(got) < 3 || !slices.Equal(got[:3], want) {

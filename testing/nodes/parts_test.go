@@ -160,7 +160,7 @@ func TestNodeCommandsAreCopies(t *testing.T) {
 			want = append(want, string(buf))
 			c.must(lead.Apply(buf, 0))
 		}
-		c.net.Heal()
+		c.heal()
 		c.expect(want...)
 	})
 }

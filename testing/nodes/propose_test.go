@@ -111,7 +111,7 @@ func TestNodeProposeWaitsForALeader(t *testing.T) {
 			}()
 		}
 		time.Sleep(10 * time.Second)
-		c.net.Heal()
+		c.heal()
 		for range 2 * len(c.nodes) {
 			if err := <-done; err != nil {
 				t.Error(err)

@@ -141,7 +141,7 @@ func TestNodePausedLeader(t *testing.T) {
 		}
 		lead := c.leaderOf(followers...)
 		lead.apply("a")
-		c.net.Heal()
+		c.heal()
 		c.want(verify, raft.ErrLeadershipLost)
 		if _, err := lead.ReadIndex(t.Context()); err != nil {
 			t.Error(err)

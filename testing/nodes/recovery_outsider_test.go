@@ -47,7 +47,7 @@ func TestServerThatIsRecoveredIntoARunningClusterDoesNotReplaceItsState(t *testi
 				outsider.recoverWith(true, c.configuration())
 				outsider.conf.HeartbeatTimeout /= 2
 				outsider.conf.LeaderLeaseTimeout /= 2
-				c.net.Heal()
+				c.heal()
 				outsider.start()
 				time.Sleep(time.Minute)
 				c.expect("a")
@@ -130,7 +130,7 @@ func TestOutsiderDoesNotReplaceTheStateOfAClusterThatShrank(t *testing.T) {
 		outsider.recoverWith(true, list)
 		outsider.conf.HeartbeatTimeout /= 2
 		outsider.conf.LeaderLeaseTimeout /= 2
-		c.net.Heal()
+		c.heal()
 		c.history.forget()
 		outsider.start()
 		time.Sleep(time.Minute)
@@ -180,7 +180,7 @@ func TestOutsiderDoesNotReplaceTheStateOfAnIdleCluster(t *testing.T) {
 		outsider.recoverWith(true, c.configuration())
 		outsider.conf.HeartbeatTimeout /= 10
 		outsider.conf.LeaderLeaseTimeout /= 10
-		c.net.Heal()
+		c.heal()
 		c.history.forget()
 		outsider.start()
 		time.Sleep(time.Minute)

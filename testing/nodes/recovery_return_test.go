@@ -31,7 +31,7 @@ func TestKeptStateReturnsToARestartedSurvivor(t *testing.T) {
 				former.Apply([]byte("uncommitted"), 0)
 				time.Sleep(5 * time.Millisecond)
 				c.stopAll()
-				c.net.Heal()
+				c.heal()
 				survivor.recoverWith(false, members(survivor))
 				survivor.start()
 				c.leader().apply("new")
@@ -58,7 +58,7 @@ func TestKeptStateReturnsToARestartedSurvivor(t *testing.T) {
 func TestRecoveredLastCopyOutlastsTheOldServers(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
-		c.net.Heal()
+		c.heal()
 		keeper.expectDispute()
 		want, others := keeper.fsm.list(), c.others(keeper)
 		c.stopAll()

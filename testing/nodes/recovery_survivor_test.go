@@ -455,7 +455,7 @@ func (n *node) forgetThatIDIsFinal() {
 	n.start()
 	time.Sleep(100 * time.Millisecond)
 	n.stop()
-	n.c.net.Heal()
+	n.c.heal()
 	n.conf.ClusterIDDisabled = false
 }
 

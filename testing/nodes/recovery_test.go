@@ -251,7 +251,7 @@ func TestServerThatMissedARecoveryHidesItsState(t *testing.T) {
 		survivor.start()
 		c.leaderOf(survivor).apply("new")
 		c.must(survivor.AddNonvoter(leftOut.id, leftOut.addr, 0, 0))
-		c.expectNoRead(leftOut, c.net.Heal)
+		c.expectNoRead(leftOut, c.heal)
 		leftOut.expectHidden()
 		c.net.Intercept(nil)
 		if _, err := leftOut.ReadIndex(soon(t)); err != nil || !slices.Equal(leftOut.fsm.list(), []string{"new"}) {
@@ -269,13 +269,13 @@ func TestReadWaitsForADisputeThatIsNotFoundYet(t *testing.T) {
 		followers[1].stop()
 		followers[1].wipe()
 		followers[1].bootstrap(c.configuration())
-		c.net.Heal()
+		c.heal()
 		c.isolate(keeper)
 		followers[1].start()
 		c.history.forget()
 		c.leaderOf(followers...).apply("later")
 		c.converge(followers...)
-		c.expectNoRead(keeper, c.net.Heal)
+		c.expectNoRead(keeper, c.heal)
 	})
 }
 

@@ -110,7 +110,7 @@ func TestReplacedMachineStaysOut(t *testing.T) {
 			c.wait("the commands", func() bool { return old.Status().LastIndex > 50 })
 			c.want(old.AddNonvoter("x", "addr-x", 0, 0), raft.ErrLeadershipLost)
 			old.stop()
-			c.net.Heal()
+			c.heal()
 			return c.leader().replace(old)
 		},
 		"it has only a snapshot, and has missed a recovery": func(c *cluster, old *node) *node {
@@ -189,7 +189,7 @@ func TestFollowerForgetsAReplacedMachine(t *testing.T) {
 				if lead.apply("b"); by == "a snapshot" {
 					c.must(lead.Snapshot())
 				}
-				c.net.Heal()
+				c.heal()
 				c.converge()
 				<-isAsked
 				lead.stop()

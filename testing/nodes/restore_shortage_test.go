@@ -205,7 +205,7 @@ func TestNodeCampaignsAfterARefusedRead(t *testing.T) {
 		c.isolate(sick)
 		sick.start()
 		sick.disk.failReads(&fs.PathError{Op: "read", Path: "log", Err: syscall.EMFILE})
-		c.net.Heal()
+		c.heal()
 		c.wait("the refusal", func() bool {
 			return slices.ContainsFunc(sick.Status().Problems, func(p raft.Problem) bool { return p.Condition == "log_unreadable" })
 		})
@@ -214,7 +214,7 @@ func TestNodeCampaignsAfterARefusedRead(t *testing.T) {
 		c.isolate(behind)
 		lead.apply("last")
 		lead.stop()
-		c.net.Heal()
+		c.heal()
 		lost := time.Now()
 		c.wait("a leader", func() bool { return sick.State() == raft.Leader || behind.State() == raft.Leader })
 		if took := time.Since(lost); took > 10*sick.conf.ElectionTimeout {

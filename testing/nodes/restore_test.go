@@ -145,7 +145,7 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 		{"hangs, and the leader is cut off", func(c *cluster, lead *node, _ *upload) {
 			c.isolate(lead)
 			c.leaderOf(c.others(lead)...)
-			c.net.Heal()
+			c.heal()
 		}, raft.ErrLeadershipLost.Error()},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -257,7 +257,7 @@ func TestNodeRestoreDeposed(t *testing.T) {
 		lead.fill(10)
 		want := lead.fsm.list()
 		c.must(lead.Snapshot())
-		c.net.Heal()
+		c.heal()
 		c.expect(want...)
 	})
 }
@@ -309,7 +309,7 @@ func TestNodeForkedRestart(t *testing.T) {
 		}
 		lead := c.leaderOf(c.others(old)...)
 		lead.apply("b")
-		c.net.Heal()
+		c.heal()
 		want := c.converge()
 		acked, _ := old.disk.LastIndex()
 		time.Sleep(10 * time.Second)
@@ -319,7 +319,7 @@ func TestNodeForkedRestart(t *testing.T) {
 		if got := old.LastIndex(); got < acked || slices.Contains(old.fsm.list(), "fork") {
 			t.Errorf("last index %d after a restart, had acknowledged %d; FSM %q", got, acked, old.fsm.list())
 		}
-		c.net.Heal()
+		c.heal()
 		c.leader().apply("z")
 		c.expect(append(want, "z")...)
 	})

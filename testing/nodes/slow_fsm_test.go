@@ -168,7 +168,7 @@ func TestLaggardHandsOverAfterEachFailover(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i := range 3 {
 			c.failOverTo(lead, laggard)
-			c.net.Heal()
+			c.heal()
 			lead.start()
 			if time.Sleep(15 * time.Second); laggard.State() == raft.Leader {
 				t.Fatalf("the laggard still leads after failover %d", i+1)

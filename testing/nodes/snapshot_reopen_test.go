@@ -167,7 +167,7 @@ func TestSlowRestoreIsAwaited(t *testing.T) {
 		"with a short partition": func(c *cluster, away *node) {
 			c.isolate(away)
 			time.Sleep(5 * time.Second)
-			c.net.Heal()
+			c.heal()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

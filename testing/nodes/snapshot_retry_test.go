@@ -61,7 +61,7 @@ func TestReturningServerGetsItsSnapshotAtOnce(t *testing.T) {
 		began := time.Now()
 		c.isolate(late)
 		time.Sleep(5 * time.Second)
-		c.net.Heal()
+		c.heal()
 		w.hangs.Store(false)
 		if c.converge(); time.Since(began) > 12*time.Second {
 			c.t.Errorf("the server caught up only %v after the start of an attempt that hung for 10s", time.Since(began))

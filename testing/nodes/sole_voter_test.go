@@ -281,7 +281,7 @@ func TestUnmarkedSoleVoterIsHealedUnlessItHasTakenAWrite(t *testing.T) {
 					lead.restart()
 				}
 				c.leaderOf(c.others(n)...).apply("b")
-				c.net.Heal()
+				c.heal()
 				c.expect("a", "b")
 				c.expectVoters(c.nodes...)
 			})

@@ -62,7 +62,7 @@ func TestServerWithoutCommandsFollowsItsRefoundedCluster(t *testing.T) {
 				lead := c.refound(kept)
 				lead.apply("a", "b")
 				id := lead.Status().Cluster
-				c.net.Heal()
+				c.heal()
 				c.expect("a", "b")
 				c.leaderOf(c.others(kept)...).stop()
 				c.expectID(id)
@@ -81,7 +81,7 @@ func TestServersWithoutCommandsElectWithoutALeader(t *testing.T) {
 			lead := c.refound(c.nodes[2])
 			time.Sleep(time.Second)
 			lead.stop()
-			c.net.Heal()
+			c.heal()
 			c.leader()
 			lead.start()
 			c.awaitID()
@@ -113,7 +113,7 @@ func TestServerWithSomethingToProtectKeepsItsID(t *testing.T) {
 				prepare(c, kept)
 				id, last := c.awaitID(), kept.LastIndex()
 				c.refound(kept).apply("new")
-				c.net.Heal()
+				c.heal()
 				time.Sleep(time.Minute)
 				if s := kept.Status(); s.Cluster != id || s.LastIndex != last || s.Leader.ID != "" {
 					t.Errorf("the server had the ID %v and %d entries, and now has the status %+v", id, last, s)
@@ -133,7 +133,7 @@ func TestForeignDiskDoesNotTakeOverAClusterWithoutCommands(t *testing.T) {
 		time.Sleep(time.Second)
 		id, left := lead.Status().Cluster, c.others(lead, foreign)[0]
 		lead.stop()
-		c.net.Heal()
+		c.heal()
 		time.Sleep(time.Minute)
 		if s := left.Status(); s.Cluster != id || s.Leader.ID != "" {
 			t.Errorf("the member had the ID %v, and now has the status %+v", id, s)
@@ -244,7 +244,7 @@ func TestServerWithoutCommandsFollowsALeaderThatAdvertisesNoHost(t *testing.T) {
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
 		c.awaitID()
 		c.refound(c.nodes[2]).apply("a")
-		c.net.Heal()
+		c.heal()
 		c.expect("a")
 	})
 }
@@ -257,7 +257,7 @@ func TestObserverSeesTheCandidateOfAnotherCluster(t *testing.T) {
 		lead := c.refound(c.nodes[2])
 		lead.apply("new")
 		seen := observe[raft.RequestPreVoteRequest](lead)
-		c.net.Heal()
+		c.heal()
 		c.wait("an observation", func() bool { return len(seen()) > 0 })
 	})
 }
@@ -302,7 +302,7 @@ func TestLoneServerThatHasBegunToFollowDoesNotCampaign(t *testing.T) {
 					t.Fatalf("Apply on the server that has joined returns %v", err)
 				}
 				c.net.Intercept(nil)
-				c.net.Heal()
+				c.heal()
 				c.expect("a")
 			})
 		})

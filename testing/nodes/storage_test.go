@@ -168,7 +168,7 @@ func TestNodeFullDiskAtNewTerm(t *testing.T) {
 		}
 		full.disk.failStable(nil)
 		c.leader().apply("c")
-		c.net.Heal()
+		c.heal()
 		c.converge()
 	})
 }
@@ -196,7 +196,7 @@ func TestNodeUnreadableEntries(t *testing.T) {
 				c.isolate(sick)
 				sick.restart()
 				sick.disk.failReads(errDecode)
-				c.net.Heal()
+				c.heal()
 				time.Sleep(tt.lasts)
 				sick.disk.failReads(nil)
 				if stopped := sick.State() == raft.Shutdown; stopped != tt.stops {
@@ -341,7 +341,7 @@ func TestNodeCatchUp(t *testing.T) {
 		lead := c.leaderOf(c.others(old)...)
 		lead.fill(2000)
 		time.Sleep(10 * time.Minute)
-		c.net.Heal()
+		c.heal()
 		start := time.Now()
 		c.converge()
 		// The bound allows for the timeout of lost messages, the search for the matching

@@ -165,7 +165,7 @@ func TestNodeTransferInterrupted(t *testing.T) {
 		to.disk.gate.Release()
 		lead := c.leaderOf(followers...)
 		lead.apply("b")
-		c.net.Heal()
+		c.heal()
 		c.converge()
 		c.must(lead.LeadershipTransferToServer(old.id, old.addr))
 		c.leaderOf(old).apply("c")

@@ -53,7 +53,7 @@ func TestVersionRefusalsArePromptAndEndWithTheirCause(t *testing.T) {
 		"old":      {func(n *node) { n.restartAs(1) }, func(n *node) { n.restartAs(3) }},
 		"stopped":  {func(n *node) { n.stop() }, func(n *node) { n.start() }},
 		"stalled":  {func(n *node) { n.c.net.Stall(n.addr) }, func(n *node) { n.c.net.Resume(n.addr) }},
-		"isolated": {func(n *node) { n.c.net.Isolate(n.addr) }, func(n *node) { n.c.net.Heal() }},
+		"isolated": {func(n *node) { n.c.net.Isolate(n.addr) }, func(n *node) { n.c.heal() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{config: version(3), latency: time.Millisecond}, func(t *testing.T, c *cluster) {
