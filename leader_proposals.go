@@ -242,6 +242,8 @@ type proposalQueue struct {
 	waiting list.List // callers blocked on the full queue (*waitingProposal), in arrival order
 	quota   quota
 
+	lastBatch int // how many proposals the main loop took last
+
 	forwarded []*waitingBatch // the batches blocked on the full queue, at most one for each server
 	admitted  int             // who was admitted last: 0 for a local caller, i+1 for forwarded[i]
 
@@ -381,8 +383,21 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 		return w, nil
 	}
 	q.add(f)
+	hasWoken, expectsMore := len(q.items) == q.enough, len(q.items) < q.lastBatch
+	if hasWoken && expectsMore {
+		letReadyCallersGoFirst()
+	}
 	return nil, nil
 }
+
+// letReadyCallersGoFirst keeps the goroutine that was just woken from overtaking those that are
+// ready to run. The callers of a batch get their results together, but Go runs the goroutine that
+// became ready last before all others. The main loop would thus take the first caller's next
+// proposal as a batch of its own. An empty goroutine takes that place in its stead.
+//
+// Only the size of batches depends on this. runtime.Gosched in the main loop is no alternative: it
+// waits for whole time slices in a process whose processors are all busy.
+func letReadyCallersGoFirst() { go func() {}() }
 
 func (q *proposalQueue) isFull() bool { return q.bytes >= queueBytes || q.share.IsFull() }
 
@@ -576,6 +591,7 @@ func (q *proposalQueue) dequeue(enough, maxCount, maxBytes int) []*logFuture {
 		return nil
 	}
 	q.copier.endBatch()
+	q.lastBatch = n
 	taken := q.items[:n:n]
 	if n == len(q.items) {
 		q.items = nil

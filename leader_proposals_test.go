@@ -72,6 +72,44 @@ func TestProposalQueueOrder(t *testing.T) {
 	}
 }
 
+// Callers that get their results together share the next batch too, although the first of them
+// wakes the main loop.
+func TestCallersOfABatchStayTogether(t *testing.T) {
+	if race.Enabled {
+		t.Skip("the race detector shuffles the order of goroutines")
+	}
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const callers, trials = 4, 100
+	together := 0
+	for range trials {
+		race.Synctest(t, func(*testing.T) {
+			loop := sleeper{summons: make(chan struct{}, 1)}
+			q := newProposalQueue(loop.summon)
+			for range callers {
+				go func() {
+					first := proposal("first", 100)
+					q.put(first, 0)
+					_ = first.Error()
+					q.put(proposal("second", 100), 0)
+				}()
+			}
+			synctest.Wait()
+			<-loop.summons
+			for _, f := range q.take(1, maxBatchBytes) {
+				f.respond(nil)
+			}
+			<-loop.summons
+			if q.len() == callers {
+				together++
+			}
+		})
+	}
+	// A preemption can split a batch.
+	if together < trials/2 {
+		t.Errorf("the callers stayed together in %d of %d trials", together, trials)
+	}
+}
+
 // The queue has a threshold, which wakeAt sets. The queue wakes the main loop and hands out
 // proposals only once it holds that many proposals, or enough bytes for a full batch. With the
 // threshold "never", the queue does neither.
