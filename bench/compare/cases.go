@@ -115,7 +115,7 @@ func writeCases() []testCase {
 		add("write/wal", workload{}, slices.Concat(libraries, []entrant{oursTLS, oursGRPC}), clients)
 		add("write/bolt", workload{}, []entrant{limit, upstreamBolt, oursBolt, oursLMDB}, clients)
 	}
-	add("processes/wal", workload{processes: 3}, libraries, 1, 4, 64, 1024)
+	add("processes/wal", workload{processes: 3}, libraries, 1, 2, 4, 8, 16, 64, 1024)
 	add("write-4KiB/wal", workload{size: 4 * kib}, libraries, 1, 64)
 	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
 	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
@@ -168,10 +168,10 @@ func readCases() []testCase {
 	return all
 }
 
-// arrivalCases returns the cases in which clients arrive at a fixed rate: between distant nodes,
-// and beside snapshots.
+// arrivalCases returns the cases in which clients arrive at a fixed rate: one that every
+// library sustains, between distant nodes, and beside snapshots.
 func arrivalCases() []testCase {
-	var all []testCase
+	all := []testCase{{"steady", "r300", workload{name: "write", rate: 300}, []entrant{limit, upstreamBolt, oursBolt}}}
 	for _, rate := range []int{1000, 10_000} {
 		w := workload{name: "write", processes: 3, rate: rate, delay: 15 * time.Millisecond}
 		all = append(all, testCase{"distance", fmt.Sprintf("r%d", rate), w, []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}})
