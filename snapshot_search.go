@@ -48,9 +48,11 @@ func (s *baseSearch) setFSM(conf *Config, fsm FSM) {
 	switch {
 	case s.durable != nil:
 		s.facts.FSM = logbase.Durable
-	case conf.NoSnapshotRestoreOnStart && fsm == nil:
+	case !keepsUnknownState(conf, fsm):
+		s.facts.FSM = logbase.Volatile
+	case fsm == nil:
 		s.facts.FSM = logbase.KeptOrDurable
-	case conf.NoSnapshotRestoreOnStart:
+	default:
 		s.facts.FSM = logbase.Kept
 	}
 }
