@@ -393,10 +393,11 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 // letReadyCallersGoFirst keeps the goroutine that was just woken from overtaking those that are
 // ready to run. The callers of a batch get their results together, but Go runs the goroutine that
 // became ready last before all others. The main loop would thus take the first caller's next
-// proposal as a batch of its own. An empty goroutine takes that place in its stead.
+// proposal as a batch of its own. An empty goroutine takes that place.
 //
-// Only the size of batches depends on this. runtime.Gosched in the main loop is no alternative: it
-// waits for whole time slices in a process whose processors are all busy.
+// The main loop then runs after this processor's ready goroutines, callers or not, unless another
+// processor is idle. With runtime.Gosched it would also wait for all that have been preempted, which
+// takes whole time slices in a busy process.
 func letReadyCallersGoFirst() { go func() {}() }
 
 func (q *proposalQueue) isFull() bool { return q.bytes >= queueBytes || q.share.IsFull() }
