@@ -75,7 +75,8 @@ func (u *snapshotRecord) hasFaults() bool { return u.differsFrom(snapshotRecord{
 
 // differsFrom reports whether two records differ in their faults. The base alone is not worth a write.
 func (u *snapshotRecord) differsFrom(other snapshotRecord) bool {
-	return u.IsInDoubt != other.IsInDoubt || !slices.Equal(u.linesOfFaults(), other.linesOfFaults())
+	differsOnFSM := u.IsInDoubt != other.IsInDoubt || u.HasFailedRestore != other.HasFailedRestore
+	return differsOnFSM || !slices.Equal(u.linesOfFaults(), other.linesOfFaults())
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
@@ -259,7 +260,7 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 // These are the formats of the lines that hold the historyRecord.
 const (
 	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
-	baseFormat      = " base %d@%d %d %t" // continues that line
+	baseFormat      = " base %d@%d %d %t %t" // continues that line
 	abandonedFormat = "abandoned %d"
 	noDataFormat    = "blank %d@%d"
 )
@@ -269,7 +270,7 @@ func (u *snapshotRecord) save(s StableStore) error {
 	lines := append([]string{u.BaseID}, u.linesOfFaults()...)
 	var base string
 	if len(u.Strays) > 0 || u.IsInDoubt || u.ForcedMembers != 0 || u.history.replacedSnapshot.index > 0 { // otherwise no decision needs it
-		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.ForcedMembers, u.IsInDoubt)
+		base = fmt.Sprintf(baseFormat, u.BaseEnd.Index, u.BaseEnd.Term, u.ForcedMembers, u.IsInDoubt, u.HasFailedRestore)
 	}
 	if m := u.history; m != (historyRecord{}) || base != "" {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
@@ -309,7 +310,7 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.unfinishedCopyTerm); err == nil {
 			u.history = m
 			if i := strings.Index(line, " base "); i >= 0 {
-				_, err := fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.ForcedMembers, &u.IsInDoubt)
+				_, err := fmt.Sscanf(line[i:], baseFormat, &u.BaseEnd.Index, &u.BaseEnd.Term, &u.ForcedMembers, &u.IsInDoubt, &u.HasFailedRestore)
 				u.MayOmitDoubt = err != nil
 			}
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {

@@ -607,13 +607,43 @@ func TestSupersededSnapshotDoesNotReturn(t *testing.T) {
 	s.expect("last=3@3", "crash n2", "start n2", "status n2")
 }
 
-// keptFollower returns the follower n2 of a stage, whose FSM keeps its state. It has no snapshot.
-func keptFollower(t *testing.T, fsm FSM) (*stage, *simNode) {
+// keptStage returns a stage whose servers keep their state in fsm.
+func keptStage(t *testing.T, fsm FSM) *stage {
 	s := newStage(t)
 	conf := s.conf
 	s.conf = func(id ServerID) *Config { c := conf(id); c.NoSnapshotRestoreOnStart = true; return c }
 	s.newFSM = func(*simNode) FSM { return fsm }
+	return s
+}
+
+// keptFollower returns the follower n2 of a stage, whose FSM keeps its state. It has no snapshot.
+func keptFollower(t *testing.T, fsm FSM) (*stage, *simNode) {
+	s := keptStage(t, fsm)
 	return s, s.perform("cluster 3").node("n2")
+}
+
+// The leader's snapshot is older than the base, so only the record says that the FSM was given it.
+func TestKeptFSMIsResetOnceAfterAFailedStateReplacement(t *testing.T) {
+	fsm := new(spoiltFSM)
+	s := keptStage(t, fsm).beginStateReplacement("5@2")
+	fsm.refuses = 1
+	s.perform(completeReplacement, "crash n2", "start n2", "run")
+	if !slices.Equal(fsm.cmds, []string{"own"}) {
+		t.Errorf("the FSM has %q, want the state of its own snapshot", fsm.cmds)
+	}
+	fsm.refuses = 1
+	s.perform("crash n2")
+	must(t, s.node("n2").start())
+}
+
+// The store has deleted the leader's snapshot, and the FSM still can't restore any.
+func TestKeptFSMStartsAfterAFailedStateReplacement(t *testing.T) {
+	fsm := new(durableFSM)
+	s := keptStage(t, fsm).beginStateReplacement("5@2")
+	fsm.refuses = never
+	n := s.perform(completeReplacement, "crash n2").node("n2")
+	n.disk.snaps = n.disk.snaps[1:] // the leader's has the lower term, and comes first
+	must(t, n.start())
 }
 
 func TestKeptFSMIsInDoubtUntilItsRestoreHasEnded(t *testing.T) {

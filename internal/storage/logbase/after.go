@@ -20,6 +20,7 @@ func (f Facts) AfterRecoveryWithoutFSM(chosen *Snapshot) Record {
 	v := newView(f)
 	r := v.dropAllBut(chosen)
 	r.IsInDoubt = v.IsInDoubt
+	r.HasFailedRestore = chosen != nil && v.mayBeSpoilt(chosen) // the recovery erases the other signs
 	if chosen != nil && v.roleOf(chosen) == trusted {
 		r.Forget(chosen.ID, chosen.End)
 	}

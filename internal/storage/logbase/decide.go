@@ -172,16 +172,20 @@ func (v *view) needsOnlyPosition() bool {
 }
 
 func (v *view) mustRestore(chosen shown) bool {
-	return !v.needsOnlyPosition() || v.IsInDoubt || v.current.has(func(s shown) bool { return v.mayHaveSpoilt(s, chosen) })
+	return !v.needsOnlyPosition() || v.IsInDoubt || v.mayBeSpoilt(chosen.Snapshot)
+}
+
+func (v *view) mayBeSpoilt(chosen *Snapshot) bool {
+	return v.current.has(func(s shown) bool { return v.mayHaveSpoilt(s, chosen) })
 }
 
 // mayHaveSpoilt reports whether a state that is not recorded in doubt may hold a part of a stray. A
 // restore goes ahead even if the doubt can't be stored, and a crash may interrupt a rollback. An
-// older stray has been overtaken, unless it is the leader's in a state replacement. After an
-// earlier release, any dropped one may have been that.
-func (v *view) mayHaveSpoilt(s, chosen shown) bool {
+// older stray has been overtaken, unless it is the leader's in a state replacement, or a restore
+// has failed. An earlier release does not record such a failure.
+func (v *view) mayHaveSpoilt(s shown, chosen *Snapshot) bool {
 	if s.End.atLeast(chosen.End) || s.End == v.Replacement.Replacing {
 		return s.role == dropped || v.wasOnItsWay(s)
 	}
-	return s.role == dropped && v.MayOmitDoubt
+	return s.role == dropped && (v.HasFailedRestore || v.MayOmitDoubt)
 }

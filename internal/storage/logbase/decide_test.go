@@ -135,6 +135,9 @@ var decisions = []row{
 	{"spoilt", "not by a stray that was overtaken", "base b 9@2, x, refused x", "b 9@2, x 7@1", "", "kept", "keep b"},
 	{"spoilt", "not by one that an earlier release has left pending", "earlier, base b, x", "b 9@2, x 7@1", "", "kept", "keep b"},
 	{"spoilt", "but by the leader's in a state replacement", "base own 9@3, closing 5@2", "own 9@3, x 5@2 damaged", "6-10@4", "replacing kept", "restore own, no log"},
+	{"spoilt", "and after that replacement has failed", "base own 9@3, failure, x, refused x", "own 9@3, x 5@2", "", "kept", "restore own"},
+	{"spoilt", "and if a slow snapshot has overtaken a refused one", "base b 3@1, failure, x, refused x", "own 9@3, x 5@2, b 3@1", "9@3", "kept", "restore own"},
+	{"spoilt", "unless the store has deleted that", "base own 9@3, failure, x, refused x", "own 9@3", "", "kept", "keep own"},
 	{"spoilt", "and by one that an earlier release has refused", "earlier, base b, x, refused x", "b 9@2, x 7@1", "", "kept", "restore b"},
 
 	{"none works", "a trusted one has failed", "", "own 7@1 failed", "1-9@1", "", "refuse none works"},
@@ -295,6 +298,8 @@ func parseRecord(t *testing.T, text string) (r Record) {
 			r.ForcedMembers = 1
 		case line == "earlier":
 			r.MayOmitDoubt = true
+		case line == "failure":
+			r.HasFailedRestore = true
 		case line == "doubt":
 			r.IsInDoubt = true
 		case strings.HasPrefix(line, "base "):

@@ -59,7 +59,8 @@
 // it does so in two cases:
 //
 //	doubt        The record has the FSM in doubt.
-//	spoilt       The store shows a stray that is not overtaken, whose restore may have stopped halfway.
+//	spoilt       The store shows a stray whose restore may have stopped halfway. One that is older
+//	             than the chosen snapshot counts only after a failed restore, or in a replacement.
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //

@@ -64,10 +64,14 @@ type Record struct {
 	// restore has ended. An earlier release never sets it, which MayOmitDoubt says.
 	IsInDoubt, MayOmitDoubt bool
 
+	// HasFailedRestore is true if the last restore of such an FSM has failed, until the next start.
+	// It tells a stray that the FSM has refused from one that it was never given.
+	HasFailedRestore bool
+
 	unknownLines []string // those of a later release, which are stored again
 
-	// doubtEndsAt is an entry that the base must reach before the doubt can end. It is set if the
-	// FSM was given a snapshot older than one that the next start might use without restoring it.
+	// doubtEndsAt is an entry that the base must reach before the doubt can end. It is set if a
+	// start has restored a snapshot older than one that the next start might use without restoring it.
 	doubtEndsAt Entry
 }
 
@@ -125,24 +129,14 @@ func (r *Record) Settle(isOnItsWay func(end Entry) bool) (hasChanged bool) {
 		case isOnItsWay(x.End):
 			willRestore = true
 		default:
-			r.drop(i)
-			hasChanged = true
+			r.Strays = slices.Clone(r.Strays)
+			r.Strays[i].State, hasChanged = Dropped, true
 		}
 	}
 	if r.IsInDoubt && !willRestore && r.BaseEnd.atLeast(r.doubtEndsAt) {
 		r.IsInDoubt, hasChanged = false, true
 	}
 	return hasChanged
-}
-
-// drop gives up a stray. If that is older than the base, as in a state replacement, no start would
-// suspect it, so the doubt lasts as long as this base.
-func (r *Record) drop(i int) {
-	r.Strays = slices.Clone(r.Strays)
-	r.Strays[i].State = Dropped
-	if !r.Strays[i].End.atLeast(r.BaseEnd) {
-		r.doubtEndsAt = Entry{r.BaseEnd.Index + 1, r.BaseEnd.Term}
-	}
 }
 
 // HasStray reports whether a snapshot may be a stray.

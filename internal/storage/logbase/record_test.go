@@ -79,13 +79,21 @@ func TestDoubtOfAnFSMThatWasSetBackEndsWithANewBase(t *testing.T) {
 	}
 }
 
-func TestDoubtOutlastsAFailedStateReplacement(t *testing.T) {
-	r := parseRecord(t, "base own 9@3, doubt, listed 5@2 x, x")
-	if r.Settle(func(Entry) bool { return false }); !r.IsInDoubt {
-		t.Error("the doubt has ended")
-	}
-	r.Adopt("next", Entry{7, 4})
-	if r.Settle(nil); r.IsInDoubt {
-		t.Error("the doubt outlasts the base")
+func TestSpoiltStateOutlastsARecoveryWithoutAnFSM(t *testing.T) {
+	for _, r := range []row{
+		{record: "base own 9@3, closing 5@2", snapshots: "own 9@3, x 5@2 damaged", log: "6-10@4", other: "replacing kept recovery"},
+		{record: "base own 9@3, failure, x, refused x", snapshots: "own 9@3, x 5@2", other: "kept recovery"},
+		{record: "earlier, base own, x, refused x", snapshots: "own 9@3, x 5@2", other: "kept recovery"},
+	} {
+		f := r.facts(t)
+		f.Record = f.AfterRecoveryWithoutFSM(Decide(f).Use)
+		f.Purpose, f.Replacement, f.Log = ToStart, Replacement{}, Log{}
+		if got := describe(Decide(f)); got != "restore own" {
+			t.Errorf("%s: the next start decides: %s", r.record, got)
+		}
+		f.Record = f.After("own", Entry{9, 3})
+		if got := describe(Decide(f)); got != "keep own" {
+			t.Errorf("%s: the start after that decides: %s", r.record, got)
+		}
 	}
 }
