@@ -37,10 +37,10 @@ import (
 //     to be committed. B is the last committed entry, if a leader contradicts it. While an older
 //     snapshot of the leader replaces the current one, C and D are the last entries of the current
 //     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of the leader's,
-//     unless the stored term has risen above N. The line may go on with "base E MEMBERS DOUBT": the
-//     last entry of the current snapshot, its membersOf if a recovery has made it or else 0, and
-//     whether an FSM that keeps its state is in doubt. Releases up to 14 ignore that part, and drop
-//     it with their first write.
+//     unless the stored term has risen above N. The line may go on with "base E MEMBERS DOUBT
+//     FAILED": the last entry of the current snapshot, its membersOf if a recovery has made it or
+//     else 0, whether an FSM that keeps its state is in doubt, and whether its last restore has
+//     failed. Releases up to 14 ignore that part, and drop it with their first write.
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
 //     NoSnapshotRestoreOnStart may have applied them, and needs a snapshot.
 //   - "blank E": a recovery has made this snapshot of a server without data. Releases 6 and 7 keep
