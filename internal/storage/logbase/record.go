@@ -65,7 +65,8 @@ type Record struct {
 	IsInDoubt, MayOmitDoubt bool
 
 	// HasFailedRestore is true if the last restore of such an FSM has failed, until the next start.
-	// It tells a stray that the FSM has refused from one that it was never given.
+	// It tells a stray that the FSM has refused from one that it was never given. A recovery without
+	// an FSM also sets it, if a restore may have been interrupted.
 	HasFailedRestore bool
 
 	unknownLines []string // those of a later release, which are stored again
