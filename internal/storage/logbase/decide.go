@@ -149,13 +149,19 @@ func (v *view) reaches(end Entry, newest *Snapshot) bool {
 	switch {
 	case newest == nil, end.atLeast(newest.End):
 		return true
-	case v.FSM == Durable && v.Held.atLeast(newest.End):
+	case v.isHeldBeyond(end, newest):
 		return true
 	case v.toleratesLoss():
 		return v.Log.endAfter(end).Index > 0
 	default:
 		return v.Log.endAfter(end).atLeast(newest.End)
 	}
+}
+
+// isHeldBeyond reports whether a DurableFSM reaches the newest snapshot itself, and keeps that state.
+// It would be restored from a snapshot that ends at end, if that one or its log went up to its index.
+func (v *view) isHeldBeyond(end Entry, newest *Snapshot) bool {
+	return v.FSM == Durable && v.Held.atLeast(newest.End) && v.Held.Index > v.Log.endAfter(end).Index
 }
 
 // toleratesLoss reports whether any history will do. Some services keep the log and the term in

@@ -117,6 +117,8 @@ var decisions = []row{
 
 	{"held", "the FSM has the newest state", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=8@1", "restore b"},
 	{"held", "it has less", "", "own 7@1 failed, b 3@1", "4-5@1", "durable recovery held=6@1", "refuse short own 5@1"},
+	{"held", "an abandoned backup would replace it", "", "backup 99@1, own 7@2 damaged", "8-9@2", "durable recovery held=9@2", "refuse short own 99@1"},
+	{"held", "so would the old log", "", "own 7@2 failed, b 3@1", "4-9@1", "durable recovery held=7@2", "refuse short own 9@1"},
 
 	{"tolerated", "a start goes on", "", "own 7@1 failed, b 3@1", "", "term=0", "restore b"},
 	{"tolerated", "not with nothing", "", "own 7@1 damaged", "", "term=0", "refuse short own 0@0"},

@@ -52,13 +52,14 @@
 //	old members  It has the members from before a recovery, whose own snapshot is broken.
 //	             Another recovery may use it all the same.
 //	short        It and the log don't reach the newest snapshot. Two rules make an exception:
-//	held           A DurableFSM that is being recovered reaches that snapshot itself.
+//	held           A DurableFSM that is being recovered reaches that snapshot, and keeps its state.
 //	tolerated      The caller only inspects, or a start finds no term, so that the log may be in memory.
 //
 // The FSM restores that snapshot, unless it keeps its state, and this is no recovery. Even then
 // it does so in two cases:
 //
-//	doubt        The record has the FSM in doubt.
+//	doubt        The record has the FSM in doubt. If the restore sets it back behind the newest
+//	             snapshot, the doubt lasts until the base has reached that snapshot again.
 //	spoilt       The store shows a stray whose restore may have stopped halfway. One that is older
 //	             than the chosen snapshot counts only after a failed restore, or in a replacement.
 //
