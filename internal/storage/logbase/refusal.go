@@ -68,12 +68,17 @@ func (v *view) strayInKeptState() (id string, ok bool) {
 	if s := v.all.first(v.wasOnItsWay); s.Snapshot != nil {
 		return s.ID, true
 	}
-	// A custom store that lists nothing may be hiding the stray.
-	i := slices.IndexFunc(v.Strays, func(x Stray) bool { return x.State == Stored && !x.IsKnownByID })
-	if i >= 0 && v.IsInDoubt && len(v.all) == 0 {
+	if i := slices.IndexFunc(v.Strays, v.isMissing); i >= 0 && v.IsInDoubt {
 		return v.Strays[i].ID, true
 	}
 	return "", false
+}
+
+// isMissing reports whether a custom store should still show a pending stray. It need not if a
+// snapshot that is higher, or has the same ID, may have displaced the stray before the FSM got it.
+func (v *view) isMissing(x Stray) bool {
+	displaces := func(s shown) bool { return s.End.Index > x.End.Index || s.End.Term > x.End.Term || s.ID == x.ID }
+	return x.State == Stored && !x.IsKnownByID && !v.all.has(displaces)
 }
 
 // mayHaveKeptFSM reports whether entries would be applied to an FSM of the kind Kept. Without the
