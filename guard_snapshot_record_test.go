@@ -607,6 +607,17 @@ func TestSupersededSnapshotDoesNotReturn(t *testing.T) {
 	s.expect("last=3@3", "crash n2", "start n2", "status n2")
 }
 
+// A backup's sink has failed to close, but the store may have the snapshot. A leader begins its writes
+// early in a step, and a start would put that snapshot in place of an entry that got ahead of the record.
+func TestLeaderRecordsADroppedSnapshotBeforeItsNextEntry(t *testing.T) {
+	n := newStage(t).perform("cluster 3", "lead n1").node("n1")
+	n.raft.base.recordClosed(snapshotClosedEvent{snapshot: "x", id: entryID{99, 2}, err: errInjected, mayBeListed: true}, 0, false)
+	n.apply("a")
+	if len(n.batch.entries) != 1 || !slices.Contains(n.batch.unrestored.Lines(), "refused x") {
+		t.Errorf("the leader writes %d entries with the record %q", len(n.batch.entries), n.batch.unrestored.Lines())
+	}
+}
+
 // keptStage returns a stage whose servers keep their state in fsm.
 func keptStage(t *testing.T, fsm FSM) *stage {
 	s := newStage(t)
