@@ -177,6 +177,23 @@ func TestFirstSnapshotRefusedAtStart(t *testing.T) {
 	}
 }
 
+// The older snapshot is not tried, since the log is empty. The fault may lie with the FSM all the
+// same, so the error must begin with that cause, and not with the advice to empty the server.
+func TestErrorBeginsWithTheCauseIfTheNewestSnapshotFails(t *testing.T) {
+	fsm := new(spoiltFSM)
+	s, n3 := behind(t, fsm, true)
+	s.perform("wait 1s n1", "crash n3")
+	fsm.refuses = never
+	startErr := n3.start()
+	recoveryErr := RecoverCluster(s.conf("n3"), fsm, n3.disk, n3.disk, n3.disk, nil, Configuration{Servers: []Server{{ID: "n3", Address: "n3"}}})
+	for _, err := range []error{startErr, recoveryErr} {
+		cause, _, hasAdvice := strings.Cut(fmt.Sprint(err), "; unless you can correct that, snapshot ")
+		if !errors.Is(err, errOnlyCopy) || !hasAdvice || !strings.Contains(cause, "failed to load any existing snapshots: failed to restore snapshot") {
+			t.Errorf("the error is: %v", err)
+		}
+	}
+}
+
 // A store may delete the snapshot that the log is based on to make room for snapshots that the FSM
 // then refuses. The server refuses to start after that. If it started, it would forget acknowledged
 // entries, and could vote for a candidate that lacks them.

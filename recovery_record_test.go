@@ -219,6 +219,17 @@ func testStartWithKeptState(t *testing.T) {
 	}
 }
 
+// No attempt to use the snapshot has logged a cause, so the error names it.
+func TestStartSaysThatTheStoreHasLostAnInterruptedSnapshot(t *testing.T) {
+	s, n := keptFollower(t, new(durableFSM))
+	n.holdFSM = true
+	s.perform("deliver n1 n2 snapshot term=2 last=9@2 a", "crash n2")
+	n.disk.snaps = nil
+	if err := n.start(); !errors.Is(err, errMayBeRestored) || !strings.Contains(err.Error(), "has lost or hidden") {
+		t.Errorf("the start returns %v", err)
+	}
+}
+
 func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
 	for _, fsm := range []FSM{new(journal), nil} {
 		s, d := stageWithKeptState(t)

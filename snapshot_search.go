@@ -259,15 +259,28 @@ func (s *baseSearch) refusal() error {
 		return fmt.Errorf("%w: %w", errNoUsableSnapshot, s.failure)
 	case r.Reason == logbase.OnlyStray:
 		return fmt.Errorf("snapshot %s %w; %s", r.Snapshot, errOnlyCopy, remedy)
-	case r.Reason == logbase.OnlyCopy && s.facts.Purpose == logbase.ToRecover:
-		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
-			"to recover without that data, remove the snapshot from the snapshot store", r.Snapshot, errOnlyCopy, r.End.Index)
 	case r.Reason == logbase.OnlyCopy:
-		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", r.Snapshot, errOnlyCopy, r.End.Index, remedy)
+		return s.onlyCopy(r)
 	case r.Reason == logbase.BaseRemoved:
 		return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has refused and which lacks entry %v; "+
 			"let the store retain more snapshots, and %s", errCurrentSnapshotRemoved, s.record.BaseID, r.Snapshot, r.End, remedy)
+	case !hasSnapshotID(withDamaged(s.listed, s.unfinished.store), r.Snapshot):
+		return fmt.Errorf("the snapshot store has lost or hidden a snapshot: snapshot %s %w", r.Snapshot, errMayBeRestored)
 	default:
 		return fmt.Errorf("snapshot %s %w", r.Snapshot, errMayBeRestored)
 	}
+}
+
+// onlyCopy words a refusal for the reason OnlyCopy. The failure goes first, if there is one: it may
+// be the FSM's, and then nothing is wrong with the files.
+func (s *baseSearch) onlyCopy(r *logbase.Refusal) error {
+	advice := remedy
+	if s.facts.Purpose == logbase.ToRecover {
+		advice = "to recover without that data, remove the snapshot from the snapshot store"
+	}
+	err := fmt.Errorf("snapshot %s %w: the log ends at %d; %s", r.Snapshot, errOnlyCopy, r.End.Index, advice)
+	if s.failure == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w; unless you can correct that, %w", errNoUsableSnapshot, s.failure, err)
 }
