@@ -242,6 +242,9 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			_ = sink.Close() // a store may refuse an outdated snapshot
 			s.verifyNewest(newer)
 			s.verifyOpen(newer)
+			s.tryWrite(newSnapshotOf(12, 2, 1000)) // its Create was slow
+			s.verifyNewest(newer)
+			s.verifyOpen(newer)
 		},
 	},
 	{
@@ -471,6 +474,19 @@ func (s *snapshotProbe) write(snap *snapshotOf) {
 	sink := s.create(snap)
 	s.fill(sink, snap)
 	s.finish(sink, snap)
+}
+
+// tryWrite stores an outdated snapshot, which a store may refuse at any step.
+func (s *snapshotProbe) tryWrite(snap *snapshotOf) {
+	sink, err := s.store.Create(1, snap.index, snap.term, snap.config.Clone(), snap.configIndex, checkTransport())
+	if err != nil {
+		return
+	}
+	if _, err := sink.Write(snap.data); err != nil {
+		_ = sink.Cancel()
+		return
+	}
+	_ = sink.Close()
 }
 
 // finish closes a sink, and asks for its ID as a server does. A store may choose the ID only then.

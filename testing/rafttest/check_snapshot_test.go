@@ -233,6 +233,17 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 			}}
 		}}
 	}, map[string]string{"SeveralSinks": "List"})
+	use("the snapshot that is created last replaces the others", func(dir string, s raft.SnapshotStore) raft.SnapshotStore {
+		return &faultySnapshots{SnapshotStore: s, create: func(sink raft.SnapshotSink) raft.SnapshotSink {
+			earlier, _ := s.List()
+			return &faultySink{SnapshotSink: sink, close: func(sink raft.SnapshotSink) error {
+				for _, meta := range earlier {
+					_ = os.RemoveAll(filepath.Join(dir, "snapshots", meta.ID))
+				}
+				return sink.Close()
+			}}
+		}}
+	}, map[string]string{"SeveralSinks": "List"})
 	sinks("slices are kept until Close", func() faultySink {
 		var kept [][]byte
 		return faultySink{write: func(_ raft.SnapshotSink, b []byte) (int, error) {
