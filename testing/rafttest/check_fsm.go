@@ -314,7 +314,7 @@ type fsmProbe struct {
 	openFSM func(dir string) (raft.DurableFSM, error)
 
 	deviations map[string]deviation
-	hasWaited  bool // Apply has seemed to wait for an open snapshot
+	waits      int // how often Apply has seemed to wait for an open snapshot
 }
 
 // log generates size log entries with commands from the user's workload; equal seeds give equal
@@ -329,9 +329,7 @@ func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 }
 
 func commandEntry(index uint64, command []byte) *raft.Log {
-	e := logEntry(index, 1)
-	e.Type, e.Extensions, e.Data = raft.LogCommand, nil, bytes.Clone(command)
-	return e
+	return &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: bytes.Clone(command), AppendedAt: timeOfEntry(index)}
 }
 
 func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
@@ -348,6 +346,7 @@ func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 		batch = append(batch, sim.OwnEntry(e))
 	}
 	results := fsm.ApplyBatch(batch)
+	m.progress.Add(1)
 	m.refuseHalt(log, results...)
 	if len(results) != len(log) {
 		m.fatalf("ApplyBatch returns %d results for %d entries", len(results), len(log))
@@ -429,6 +428,33 @@ func (m *fsmProbe) statesApart(a, b raft.FSM) string {
 	}
 	x, y := sim.Apart(stateA, stateB)
 	return fmt.Sprintf("the states are %s and %s", x, y)
+}
+
+// savedStatesApart is statesApart for an FSM that may have come to its state in another way. It
+// ignores what no snapshot would keep, such as the difference between an empty slice and nil.
+func (m *fsmProbe) savedStatesApart(a, b raft.FSM) string {
+	if m.stateOf != nil && m.statesApart(a, b) == "" {
+		return ""
+	}
+	snapshotA, okA := trySnapshot(a)
+	snapshotB, okB := trySnapshot(b)
+	if !okA || !okB {
+		return "" // other checks report that
+	}
+	return m.snapshotsApart(snapshotA, snapshotB)
+}
+
+// snapshotsApart describes how the states in two snapshots differ, or returns "".
+func (m *fsmProbe) snapshotsApart(a, b []byte) string {
+	if bytes.Equal(a, b) {
+		return ""
+	}
+	defer m.closeFSMsAfter(len(m.made))
+	fsmA, fsmB := m.newFSM(), m.newFSM()
+	if !tryRestore(fsmA, a) || !tryRestore(fsmB, b) {
+		return "" // other checks report that
+	}
+	return m.statesApart(fsmA, fsmB)
 }
 
 // encodingHint returns the line that follows a report of different states, if any.

@@ -115,14 +115,32 @@ func (m *fsmProbe) effectSeenAfterAges(age time.Duration) func([]*raft.Log) effe
 		m.later(ages, func() {
 			var states []any
 			for _, snapshot := range snapshots {
-				if fsm := m.newFSM(); tryRestore(fsm, snapshot) {
-					states = append(states, m.state(fsm))
-				}
+				states = append(states, m.stateSavedAgain(snapshot))
 			}
 			e.state = states
 		})
 		return e
 	}
+}
+
+// stateSavedAgain returns the state in a snapshot once it has gone through a new one, which may drop
+// what has expired meanwhile. It returns nil if a step fails.
+func (m *fsmProbe) stateSavedAgain(snapshot []byte) any {
+	fsm := m.newFSM()
+	if !tryRestore(fsm, snapshot) {
+		return nil
+	}
+	snapshot, ok := trySnapshot(fsm)
+	if !ok {
+		return nil
+	}
+	if m.stateOf == nil {
+		return snapshot
+	}
+	if fsm = m.newFSM(); !tryRestore(fsm, snapshot) {
+		return nil
+	}
+	return m.stateOf(fsm)
 }
 
 // reportIfRepeatable fails a check that has passed so far if find describes a difference, twice in a
@@ -196,13 +214,16 @@ func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 }
 
 // closeFSMs closes every FSM that the check has made.
-func (m *fsmProbe) closeFSMs() {
-	for _, fsm := range m.made {
+func (m *fsmProbe) closeFSMs() { m.closeFSMsAfter(0) }
+
+// closeFSMsAfter closes all but the first n of them.
+func (m *fsmProbe) closeFSMsAfter(n int) {
+	for _, fsm := range m.made[n:] {
 		if err := sim.CloseFSM(fsm); err != nil {
 			m.errorf("Close: %v", err)
 		}
 	}
-	m.made = nil
+	m.made = m.made[:n]
 }
 
 // applyOne gives fsm a copy of one command and returns the result. A panic or a Halt fails the

@@ -1,6 +1,7 @@
 package rafttest
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -105,6 +106,9 @@ func (f *auction) Snapshot() (raft.FSMSnapshot, error) {
 			state.Items[name] = &auctionItem{item.Bids, item.Deadline}
 		}
 	}
+	if f.habit == "saves nothing expired" {
+		dropExpired(state.Items)
+	}
 	if f.habit == "forgets requests" {
 		clear(state.Seen)
 	}
@@ -128,19 +132,32 @@ func (f *auction) Restore(r io.ReadCloser) error {
 	if !strings.HasPrefix(f.habit, "keeps its count") {
 		f.count = 0
 	}
+	if f.habit == "restores nothing expired" {
+		dropExpired(state.Items)
+	}
 	f.state, f.count = state, f.count+len(state.Items)
 	return nil
 }
 
+func dropExpired(items map[string]*auctionItem) {
+	maps.DeleteFunc(items, func(_ string, item *auctionItem) bool { return item.Deadline <= time.Now().Year() })
+}
+
+func newAuction(habit string) *auction {
+	return &auction{habit: habit, state: auctionState{map[string]*auctionItem{}, map[string]bool{}}}
+}
+
 // auctionSuite returns the checks of an auction, whose state is what its clients see.
 func auctionSuite(t *testing.T, habit string, user uint64) suite {
-	newFSM := func() raft.FSM {
-		return &auction{habit: habit, state: auctionState{map[string]*auctionItem{}, map[string]bool{}}}
-	}
-	return fsmSuite(t, newFSM, auctionCommand(user), &checkOptions{fsmState: func(fsm raft.FSM) any {
+	return auctionSuiteOf(t, habit, auctionCommand(user))
+}
+
+func auctionSuiteOf(t *testing.T, habit string, command func(*rand.Rand) []byte) suite {
+	newFSM := func() raft.FSM { return newAuction(habit) }
+	return fsmSuite(t, newFSM, command, &checkOptions{fsmState: func(fsm raft.FSM) any {
 		items := maps.Clone(fsm.(*auction).state.Items)
 		if habit == "hides what has expired" {
-			maps.DeleteFunc(items, func(_ string, item *auctionItem) bool { return item.Deadline <= time.Now().Year() })
+			dropExpired(items)
 		}
 		return items
 	}})
@@ -169,21 +186,94 @@ func TestCheckFSMPassesUnusualFSMs(t *testing.T) {
 		"panics at a retry":      "SnapshotAndRestore RestoreReplacesAll",
 		"halts at a retry":       "SnapshotAndRestore RestoreReplacesAll",
 		"hides what has expired": "Clock",
+		"saves nothing expired":  "Clock",
 		"has results of its own": "SnapshotIsOfItsMoment RestoreReplacesAll",
 	} {
-		for _, c := range auctionSuite(t, habit, 0) {
-			if !strings.Contains(checks, c.name) {
-				continue
-			}
-			v := examine(c, t.TempDir(), checkLimit)
-			if len(v.findings) > 0 {
-				t.Errorf("an FSM that %s fails %s: %s", habit, c.name, v.report(c))
-			}
-			if habit == "waits for a snapshot" && !v.hasTolerated {
+		t.Run(habit, func(t *testing.T) {
+			if v := passes(t, auctionSuite(t, habit, 0), checks); habit == "waits for a snapshot" && !v.hasTolerated {
 				t.Error("a Deviation for an Apply that waits would count as outdated")
 			}
+		})
+	}
+}
+
+// The snapshot shares an item only until the next offer, and few commands change one in place.
+func TestCheckFSMFindsAShallowCopyByARareCommand(t *testing.T) {
+	var faults []fault
+	for user := range uint64(10) {
+		command := func(rng *rand.Rand) []byte {
+			rng = rand.New(rand.NewPCG(rng.Uint64(), user))
+			verb := "offer"
+			if rng.IntN(40) == 0 {
+				verb = "bid"
+			}
+			return fmt.Appendf(nil, "%s item 2020 %x", verb, rng.Uint64())
+		}
+		found := map[string]string{"SnapshotIsOfItsMoment": "shares memory"}
+		faults = append(faults, fault{name: fmt.Sprint(user), found: found, suite: auctionSuiteOf(t, "copies shallowly", command)})
+	}
+	testFaults(t, faults)
+}
+
+// batchingAuction refuses commands during a snapshot, but only in the method that a server calls.
+type batchingAuction struct{ *auction }
+
+func (f batchingAuction) ApplyBatch(log []*raft.Log) (results []any) {
+	f.habit = "refuses during a snapshot"
+	defer func() { f.habit = "" }()
+	for _, e := range log {
+		results = append(results, f.Apply(e))
+	}
+	return results
+}
+
+func TestCheckFSMAppliesBatchesDuringASnapshot(t *testing.T) {
+	newFSM := func() raft.FSM { return batchingAuction{newAuction("")} }
+	testFaults(t, []fault{{
+		suite: fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{}),
+		found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
+	}})
+}
+
+// stack is an FSM whose snapshot turns an empty slice into nil, as gob does.
+type stack struct{ Items []byte }
+
+func (f *stack) Apply(e *raft.Log) any {
+	if f.Items = append(f.Items, e.Data...); e.Index%100 == 20 {
+		f.Items = f.Items[:0]
+	}
+	return nil
+}
+
+func (f *stack) Snapshot() (raft.FSMSnapshot, error) {
+	items := bytes.Clone(f.Items)
+	return raft.SnapshotFunc(func(w io.Writer) error { _, err := w.Write(items); return err }), nil
+}
+
+func (f *stack) Restore(r io.ReadCloser) error {
+	defer r.Close()
+	items, err := io.ReadAll(r)
+	f.Items = append([]byte(nil), items...)
+	return err
+}
+
+func TestMomentsTakeAnEmptySliceForNil(t *testing.T) {
+	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return *fsm.(*stack) }}
+	passes(t, fsmSuite(t, func() raft.FSM { return new(stack) }, tableCommand, options), "SnapshotIsOfItsMoment")
+}
+
+// passes runs some checks of a suite, and returns the verdict of the last.
+func passes(t *testing.T, s suite, checks string) (v verdict) {
+	t.Helper()
+	for _, c := range s {
+		if !strings.Contains(checks, c.name) {
+			continue
+		}
+		if v = examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 {
+			t.Errorf("%s fails: %s", c.name, v.report(c))
 		}
 	}
+	return v
 }
 
 // padded writes one state in many ways.
@@ -263,5 +353,36 @@ func TestSimulateFindsATimerThatChangesTheState(t *testing.T) {
 	}
 	if _, err := SimulateWithErr(t, opts); err == nil || !strings.Contains(err.Error(), differentFSM) {
 		t.Errorf("Simulate returns %v", err)
+	}
+}
+
+// sweptAuction has a goroutine that deletes what has expired by the clock.
+type sweptAuction struct {
+	*auction
+	timer *time.Timer
+}
+
+func (f *sweptAuction) Close() error { f.timer.Stop(); return nil }
+
+// The offers expire in 2001, and a simulation begins in 2000.
+func TestSimulateTellsASweeperFromARestoreThatDropsWhatHasExpired(t *testing.T) {
+	opts := sumOptions(1)
+	opts.Duration, opts.Query, opts.Read = time.Second, nil, nil
+	opts.Command = func(rng *rand.Rand, _ int) []byte {
+		return fmt.Appendf(nil, "offer item%d 2001 %x", rng.IntN(5), rng.Uint64())
+	}
+	opts.NewFSM = func() raft.FSM { return newAuction("restores nothing expired") }
+	Simulate(t, opts)
+
+	opts.NewFSM = func() raft.FSM {
+		f := newAuction("")
+		return &sweptAuction{f, time.AfterFunc(time.Hour, func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			dropExpired(f.state.Items)
+		})}
+	}
+	if _, err := SimulateWithErr(t, opts); err == nil || !strings.Contains(err.Error(), differentFSM) {
+		t.Errorf("with a sweeper, Simulate returns %v", err)
 	}
 }

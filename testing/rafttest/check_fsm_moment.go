@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -11,8 +12,14 @@ import (
 
 // This file checks an FSM that applies commands while a snapshot is open, as it does on a server.
 
-const sharedMemoryCause = "The snapshot probably shares memory with the live state. Snapshot must copy all that Apply changes in place, " +
-	"including what pointers, maps and slices refer to. If SnapshotAndRestore fails too, mend that first."
+// These are the formats of its findings.
+const (
+	sharedMemory = "in a snapshot that was persisted after later commands, and at the call of Snapshot, %s\n" +
+		"The snapshot probably shares memory with the live state. Snapshot must copy all that Apply changes in place, " +
+		"including what pointers, maps and slices refer to. If SnapshotAndRestore fails too, mend that first."
+	lostCommands = "with an open snapshot and without one, %s\n" +
+		"Apply probably drops or refuses commands while a snapshot is open. It may wait instead."
+)
 
 func (m *fsmProbe) checkMoment() {
 	fsm, want := m.newFSM(), m.newFSM()
@@ -20,60 +27,78 @@ func (m *fsmProbe) checkMoment() {
 	m.apply(want, m.log(1, 200))
 	later := slices.Concat(m.log(2, 200), m.log(3, 500))
 	handle := m.handle(fsm)
-	snapshot, _ := m.snapshotBeside(fsm, handle, later, func(a *applier) []byte {
+	snapshot, _ := m.snapshotBeside(handle, m.newApplier(fsm, later, m.apply), func(a *applier) []byte {
 		a.applyAndWait(200)
 		a.start(500) // concurrently with Persist, for the race detector
 		return m.persist(handle)
 	})
-	if diff := m.snapshotApart(m.restored(snapshot), want); diff != "" {
-		m.fatalf("%s%s", diff, m.encodingHint())
+	if diff := m.statesApart(m.restored(snapshot), want); diff != "" {
+		m.fatalf(sharedMemory+"%s", diff, m.encodingHint())
 	}
 	m.reportIfRepeatable(m.momentsApart)
 }
 
 // momentsApart takes many snapshots, because one may be followed by no command that reveals a
-// mistake. It describes the first difference from an FSM that takes none, or returns "".
+// mistake. It describes the first difference from an FSM that applies nothing meanwhile, or returns "".
 func (m *fsmProbe) momentsApart() string {
-	const moments, commands = 20, 20
-	const lostCause = "Apply probably drops or refuses commands while a snapshot is open. It may wait instead."
-	fsm, want := m.newFSM(), m.newFSM()
-	for log := range slices.Chunk(m.log(1, moments*commands), commands) {
-		handle, err := fsm.Snapshot()
-		if err != nil { // for example, of an empty state; other checks report that
-			m.apply(fsm, log)
-			m.apply(want, log)
-			continue
+	fsm, want, log := m.newFSM(), m.newFSM(), m.log(1, 1000)
+	for part := range slices.Chunk(log[:400], 20) {
+		if diff := m.momentApart(fsm, want, part, 10); diff != "" {
+			return diff
 		}
-		snapshot, results := m.snapshotBeside(fsm, handle, log, func(a *applier) []byte {
-			a.applyAndWait(commands / 2)
-			sink := &pausingSink{memorySink: memorySink{room: -1}, pause: sync.OnceFunc(func() { a.applyAndWait(commands / 2) })}
-			m.must(handle.Persist(sink), "Persist")
-			return sink.Bytes()
-		})
-		if restored := m.newFSM(); tryRestore(restored, snapshot) {
-			if diff := m.snapshotApart(restored, want); diff != "" {
-				return diff
-			}
+	}
+	// A command may replace what a snapshot shares before a rarer one changes it, so short moments
+	// follow. They end early if the FSM is slow, or if Apply waits.
+	began, waits := time.Now(), m.waits
+	for part := range slices.Chunk(log[400:], 2) {
+		if diff := m.momentApart(fsm, want, part, 0); diff != "" {
+			return diff
 		}
-		if diff := cmp.Or(resultsApart(log, results, m.apply(want, log)), m.statesApart(fsm, want)); diff != "" {
-			return "with an open snapshot and without one, " + diff + "\n" + lostCause
+		if time.Since(began) > 5*time.Second || m.waits > waits+20 {
+			break
 		}
 	}
 	return ""
 }
 
-// snapshotApart describes how an FSM that has restored a snapshot differs from want, or returns "".
-func (m *fsmProbe) snapshotApart(restored, want raft.FSM) string {
-	if diff := m.statesApart(restored, want); diff != "" {
-		return "in a snapshot that was persisted after later commands, and at the call of Snapshot, " + diff + "\n" + sharedMemoryCause
+// momentApart applies a log to two FSMs with the same state, of which the first has a snapshot open.
+// It gets the given number of commands during Persist, and the others before.
+func (m *fsmProbe) momentApart(fsm, want raft.FSM, log []*raft.Log, duringPersist int) string {
+	early, ok := trySnapshot(want)
+	handle, err := fsm.Snapshot()
+	if err != nil { // for example, of an empty state; other checks report that
+		m.serve(fsm, log)
+		m.serve(want, log)
+		return ""
+	}
+	late, results := m.snapshotBeside(handle, m.newApplier(fsm, log, m.serve), func(a *applier) []byte {
+		a.applyAndWait(len(log) - duringPersist)
+		sink := &pausingSink{memorySink: memorySink{room: -1}, pause: sync.OnceFunc(func() { a.applyAndWait(duringPersist) })}
+		m.must(handle.Persist(sink), "Persist")
+		return sink.Bytes()
+	})
+	if ok {
+		if diff := m.snapshotsApart(late, early); diff != "" {
+			return fmt.Sprintf(sharedMemory, diff)
+		}
+	}
+	if diff := cmp.Or(resultsApart(log, results, m.serve(want, log)), m.savedStatesApart(fsm, want)); diff != "" {
+		return fmt.Sprintf(lostCommands, diff)
 	}
 	return ""
 }
 
-// snapshotBeside lets persist write an open snapshot of fsm while an applier works through the log,
-// and releases it. It returns the snapshot and the results of the whole log.
-func (m *fsmProbe) snapshotBeside(fsm raft.FSM, handle raft.FSMSnapshot, log []*raft.Log, persist func(*applier) []byte) (snapshot []byte, results []any) {
-	a := m.newApplier(fsm, log)
+// serve applies a log by the method that a server would call, and returns the results.
+func (m *fsmProbe) serve(fsm raft.FSM, log []*raft.Log) []any {
+	if batching, ok := fsm.(raft.BatchingFSM); ok {
+		return m.applyBatch(batching, log)
+	}
+	return m.apply(fsm, log)
+}
+
+// snapshotBeside lets persist write an open snapshot while an applier works through its log, and
+// releases it. It returns the snapshot and the results of the whole log.
+func (m *fsmProbe) snapshotBeside(handle raft.FSMSnapshot, a *applier, persist func(*applier) []byte) (snapshot []byte, results []any) {
 	defer func() { results = a.finish() }()
 	defer handle.Release()
 	snapshot = persist(a)
@@ -102,12 +127,12 @@ type applier struct {
 	results []any
 }
 
-func (m *fsmProbe) newApplier(fsm raft.FSM, log []*raft.Log) *applier {
+func (m *fsmProbe) newApplier(fsm raft.FSM, log []*raft.Log, apply func(raft.FSM, []*raft.Log) []any) *applier {
 	a := &applier{m: m, log: log, queue: make(chan *raft.Log, len(log)), applied: make(chan any, len(log))}
 	m.spawn(func() {
 		defer close(a.applied)
 		for e := range a.queue {
-			a.applied <- m.applyOne(fsm, e)
+			a.applied <- apply(fsm, []*raft.Log{e})[0]
 		}
 	})
 	return a
@@ -131,7 +156,7 @@ func (a *applier) applyAndWait(n int) {
 func (a *applier) wait() {
 	for len(a.results) < a.started {
 		patience := 100 * time.Millisecond
-		if a.m.hasWaited {
+		if a.m.waits > 0 {
 			patience /= 10
 		}
 		select {
@@ -141,7 +166,7 @@ func (a *applier) wait() {
 			}
 			a.results = append(a.results, result)
 		case <-time.After(patience):
-			a.m.hasWaited = true
+			a.m.waits++
 			a.m.tolerate()
 			return
 		}

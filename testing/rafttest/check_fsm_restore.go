@@ -35,27 +35,30 @@ func (m *fsmProbe) retriesApart() string {
 	m.apply(original, log)
 	copied := m.restored(m.snapshot(original))
 	slices.Reverse(log) // an FSM may remember only the latest requests
-	log = renumbered(log, log[0].Index+1)
-	want, err := m.tryApply(original, log)
-	if err != nil {
-		return "" // a service may never propose a command twice
-	}
-	const format = "when earlier commands are repeated in a restored FSM and in the original, %v\n" +
-		"The snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
-	got, err := m.tryApply(copied, log)
-	if err != nil {
-		return fmt.Sprintf(format, err)
-	}
-	for i := range got {
-		if fmt.Sprint(got[i]) == fmt.Sprint(want[i]) {
-			got[i] = want[i] // a remembered result may come back with nil for an empty slice
+	// The states are compared often, since a later command may erase a difference.
+	for repeated := range slices.Chunk(renumbered(log, log[0].Index+1), 5) {
+		want, err := m.tryApply(original, repeated)
+		if err != nil {
+			return "" // a service may never propose a command twice
 		}
-	}
-	if diff := cmp.Or(resultsApart(log, got, want), m.statesApart(copied, original)); diff != "" {
-		return fmt.Sprintf(format, diff)
+		got, err := m.tryApply(copied, repeated)
+		if err != nil {
+			return fmt.Sprintf(forgottenRequests, err)
+		}
+		for i := range got {
+			if fmt.Sprint(got[i]) == fmt.Sprint(want[i]) {
+				got[i] = want[i] // a remembered result may come back with nil for an empty slice
+			}
+		}
+		if diff := cmp.Or(resultsApart(repeated, got, want), m.savedStatesApart(copied, original)); diff != "" {
+			return fmt.Sprintf(forgottenRequests, diff)
+		}
 	}
 	return ""
 }
+
+const forgottenRequests = "when earlier commands are repeated in a restored FSM and in the original, %v\n" +
+	"The snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
 
 // tryApply applies a log. After a panic or a Halt it returns an error, and has closed all FSMs.
 func (m *fsmProbe) tryApply(fsm raft.FSM, log []*raft.Log) (results []any, err error) {

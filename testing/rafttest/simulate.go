@@ -119,7 +119,7 @@ type Report struct {
 // state, Simulate logs a warning and sets [Report].Unchanged.
 //
 // Simulate finds a goroutine of the FSM that changes the state by the clock only if it does so within
-// six hours.
+// six hours of a replay, or of a restore that comes 400 days later.
 //
 // If the FSM is a [raft.ComparableFSM], the servers compare their states every few seconds, and any
 // difference fails the simulation. A server whose FSM returns [raft.Halt] is restarted.

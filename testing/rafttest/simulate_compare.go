@@ -75,7 +75,22 @@ func (s *simulation) differsLater(log []raft.Log) bool {
 	s.closeReplays()
 	time.Sleep(muchLater)
 	restored := s.newReplay()
-	return !tryRestore(restored, snapshot) || !s.opts.SameState(restored, s.replay(log))
+	if !tryRestore(restored, snapshot) {
+		return true
+	}
+	time.Sleep(openTime) // its goroutines may now find that something has expired
+	late := s.replay(log)
+	// Snapshot and Restore may drop what has expired, so both FSMs must have gone through them.
+	return !s.opts.SameState(restored, late) && !s.opts.SameState(s.copyOf(restored), s.copyOf(late))
+}
+
+// copyOf returns a new FSM that has restored a snapshot of fsm, or fsm itself if that fails.
+func (s *simulation) copyOf(fsm raft.FSM) raft.FSM {
+	snapshot, ok := trySnapshot(fsm)
+	if copied := s.newReplay(); ok && tryRestore(copied, snapshot) {
+		return copied
+	}
+	return fsm
 }
 
 // origin returns a hint about why FSMs have diverged. If two replays of the log differ, a long time

@@ -12,6 +12,9 @@ import (
 func Apart(a, b any) (string, string) {
 	x, formatX := textOf(a)
 	y, formatY := textOf(b)
+	if bytes.Equal(x, y) && formatX == "%s" { // as for an empty slice and nil
+		x, y = fmt.Appendf(nil, "%#v", a), fmt.Appendf(nil, "%#v", b)
+	}
 	at := sort.Search(min(len(x), len(y)), func(i int) bool { return !bytes.Equal(x[:i+1], y[:i+1]) })
 	return excerpt(x, formatX, at), excerpt(y, formatY, at)
 }
