@@ -665,6 +665,19 @@ func TestRepeatedForwardIsNotKept(t *testing.T) {
 	runtime.KeepAlive(s)
 }
 
+// The first attempt may arrive after its repetition, and even after the sender's next batch.
+func TestLateCopyOfAnOlderBatchIsNotAppended(t *testing.T) {
+	s := staged(t, "cluster 2")
+	r := s.node("n1").raft
+	for _, number := range []uint64{1, 2, 1} {
+		s.send("n2", "n1", forwarded("n2", r.hardState.term, number), nil, func(any, error) {})
+		s.run(nil)
+	}
+	if cmds := s.node("n1").fsm.cmds; len(cmds) != 2 {
+		t.Errorf("the leader has applied %q", cmds)
+	}
+}
+
 // A leader remembers forwarded batches only for members, so strangers cannot use up its memory.
 func TestStrangersAreNotRemembered(t *testing.T) {
 	s := staged(t, "cluster 2")
