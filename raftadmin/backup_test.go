@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/raft/internal/backupcall"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -36,13 +37,28 @@ type clusterSite struct {
 	applied map[string]*rafttest.MockFSM
 }
 
-// newClusterSite starts n1 and further servers, with TLS, and waits until all are voters.
-func newClusterSite(t *testing.T, size int, change func(*raftnode.Config)) *clusterSite {
+// newClusterSite starts the only server n1, with TLS, in real time. A pause of the process would make
+// several servers elect another leader, so those need newVirtualClusterSite.
+func newClusterSite(t *testing.T, change func(*raftnode.Config)) *clusterSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
 	t.Cleanup(web.Close)
-	s := &clusterSite{&hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, size), web: web.URL}},
-		map[string]*raftnode.Node{}, map[string]*rafttest.MockFSM{}}
+	return openCluster(&hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 1), web: web.URL}}, mux, change)
+}
+
+// newVirtualClusterSite starts n1 and further servers, with TLS, in a synctest bubble.
+func newVirtualClusterSite(t *testing.T, size int) *clusterSite {
+	mux, network := http.NewServeMux(), newVirtualNetwork(t)
+	t.Cleanup(network.serve("web", mux))
+	hosts := &hostSite{site: site{t: t, addresses: spell("n%c:7000", "123"[:size]), web: "http://web"}, network: network}
+	return openCluster(hosts, mux, network.connect)
+}
+
+// openCluster starts a server at each address of a site, and waits until all are voters.
+func openCluster(hosts *hostSite, mux *http.ServeMux, change func(*raftnode.Config)) *clusterSite {
+	t, size := hosts.t, len(hosts.addresses)
+	s := &clusterSite{hosts, map[string]*raftnode.Node{}, map[string]*rafttest.MockFSM{}}
+	s.dir = t.TempDir()
 	withTLS(s.hostSite)
 	s.write("token", []byte("me\n"))
 	for i, address := range s.addresses {
@@ -117,7 +133,7 @@ const noBackupYet = "\nraft_last_backup_timestamp_seconds 0\n"
 func TestGaugeOfLastBackup(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"HTTP", "the Raft port"} {
-		s := newClusterSite(t, 1, unchanged)
+		s := newClusterSite(t, unchanged)
 		h := &Handler{Raft: s.nodes["n1"].Raft, Authorize: func(*http.Request) error { return nil }}
 		hasDelivered := func() bool {
 			return !strings.Contains(request(h, "GET", "/raft/metrics", nil).Body.String(), noBackupYet)
@@ -161,8 +177,11 @@ func TestGaugeOfLastBackup(t *testing.T) {
 // A backup of one cluster can be restored into a new cluster. The operator may address any member,
 // by its Raft address or by its URL.
 func TestBackupAndRestore(t *testing.T) {
-	t.Parallel()
-	old, large := newClusterSite(t, 1, unchanged), largeCommand()
+	race.Synctest(t, testBackupAndRestore)
+}
+
+func testBackupAndRestore(t *testing.T) {
+	old, large := newVirtualClusterSite(t, 1), largeCommand()
 	old.put(large)
 	for _, at := range []string{"@n1", "URL/n1"} {
 		flags := map[bool]string{true: "-token-file ./token"}[at == "URL/n1"]
@@ -172,7 +191,8 @@ func TestBackupAndRestore(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 && runtime.GOOS != "windows" {
 		t.Errorf("the backup must exist with the mode 0600: got %v, error %v", info, err)
 	}
-	s := newClusterSite(t, 3, unchanged)
+	stop(t, old.nodes["n1"])
+	s := newVirtualClusterSite(t, 3)
 	s.await("restore "+path+" @n2", 2, "replace  the state of n", "with     "+path+": cluster ", "is of another cluster", "add -yes")
 	s.await("restore -yes "+path+" URL/n2", 2, "nothing was changed", "the token is wrong")
 	s.await("restore -yes ./token @n2", 2, "nothing was changed", "can't be restored")
@@ -184,13 +204,11 @@ func TestBackupAndRestore(t *testing.T) {
 	s.await("restore -yes -token-file ./token "+path+" URL/"+s.follower(), 0, "The backup is restored.")
 	s.expectCommands("first", large)
 
-	client, err := newHTTPClient(new(options), []string{s.web + "/n1/raft/", s.web + "/n2/raft/", s.web + "/n3/raft/"})
+	client, err := newHTTPClient(&options{dial: s.network.listen("operator").Dial}, []string{s.web + "/n1/raft/", s.web + "/n2/raft/", s.web + "/n3/raft/"})
 	must(t, err)
 	defer client.close()
-	for deadline := time.Now().Add(time.Minute); fmt.Sprint(client.leaderURL()) != s.web+"/"+leaderOf(t, s.nodes)+"/raft/"; {
-		if time.Now().After(deadline) {
-			t.Fatalf("given all URLs, a restore would use %v, which is not the leader's", client.leaderURL())
-		}
+	if url := fmt.Sprint(client.leaderURL()); url != s.web+"/"+leaderOf(t, s.nodes)+"/raft/" {
+		t.Errorf("given all URLs, a restore would use %s, which is not the leader's", url)
 	}
 }
 
@@ -213,7 +231,7 @@ func (s *breakableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser,
 // not parallel, because it replaces spaceOf.
 func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
-	s := newClusterSite(t, 1, func(c *raftnode.Config) { c.Store.Snapshots = store })
+	s := newClusterSite(t, func(c *raftnode.Config) { c.Store.Snapshots = store })
 	s.put(largeCommand())
 	must(t, os.Mkdir(filepath.Join(s.dir, "to"), 0o700))
 	s.write("to/b.snap", []byte("older"))
@@ -249,7 +267,7 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 // A backup replaces neither a symbolic link nor its target. It may go into a linked directory, and
 // a restore reads through a link.
 func TestBackupRefusesALink(t *testing.T) {
-	s := newClusterSite(t, 1, func(*raftnode.Config) {})
+	s := newClusterSite(t, func(*raftnode.Config) {})
 	s.put(largeCommand())
 	s.write("older.snap", []byte("older"))
 	for link, target := range map[string]string{"latest.snap": "older.snap", "dangling.snap": "missing.snap", "linked": t.TempDir(), "new.snap": "linked/b.snap"} {
@@ -285,7 +303,7 @@ func TestRaftPortKeepsBackups(t *testing.T) {
 		"AllowPlain with TLS": {func(c *raftnode.Config) { c.TLS.AllowPlain = true }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, opts := newClusterSite(t, 1, tt.change), new(options)
+			s, opts := newClusterSite(t, tt.change), new(options)
 			if tt.clientUsesTLS {
 				opts.tlsFiles = filepath.Join(s.dir, "ops.pem") + "," + filepath.Join(s.dir, "ca.pem")
 			}

@@ -73,7 +73,7 @@ func isRestored(s *hostSite, output, dryRun string) bool {
 
 func TestRestoreThroughAProxyThatGivesUp(t *testing.T) {
 	t.Parallel()
-	s := newClusterSite(t, 1, unchanged)
+	s := newClusterSite(t, unchanged)
 	s.expect("backup -token-file ./token ./b URL/n1", 0)
 	for status, want := range map[int]string{
 		408: "a proxy has timed out", 504: "a proxy has timed out", 524: "a proxy has timed out",
@@ -96,7 +96,7 @@ func TestRestoreThroughAProxyThatGivesUp(t *testing.T) {
 
 func TestOtherCommandsThroughAProxyThatGivesUp(t *testing.T) {
 	t.Parallel()
-	s := newClusterSite(t, 1, unchanged)
+	s := newClusterSite(t, unchanged)
 	for _, status := range []int{408, 502, 504, hangUp} {
 		p := newImpatientProxy(s.hostSite, status, false)
 		for command, want := range map[string]string{
@@ -176,7 +176,7 @@ func TestNoTimeoutIsBlamedForAStatusThatFails(t *testing.T) {
 // A server that is killed closes its connections too, and its operator may have no proxy.
 func TestAServerThatDiesIsNamedBeforeAProxy(t *testing.T) {
 	t.Parallel()
-	s := newClusterSite(t, 1, unchanged)
+	s := newClusterSite(t, unchanged)
 	output := s.expect("transfer "+newImpatientProxy(s.hostSite, hangUp, false).url, 2)
 	about, _, _ := strings.Cut(output, "If a proxy")
 	if !strings.Contains(about, "the server may") || strings.Contains(about, "proxy") {

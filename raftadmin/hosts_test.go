@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -118,10 +117,6 @@ func TestDrainHost(t *testing.T) {
 
 func TestBackupOfHosts(t *testing.T) {
 	need.Slow(t)
-	// raftctl backup watches for signals. The first watch starts goroutines of the runtime, which
-	// must not happen in a bubble.
-	_, stopWatching := signal.NotifyContext(t.Context(), os.Interrupt)
-	stopWatching()
 	race.Synctest(t, func(t *testing.T) {
 		s := newVirtualHostSite(t, map[string][]string{"..": firstThree, "\xff/": firstThree, "far": lastThree})
 		all := []string{"..", "\xff/", "far"}

@@ -50,8 +50,11 @@ func TestReportCountsNoSkippedIndexes(t *testing.T) {
 }
 
 func TestLeaderCountsNoSkippedIndexes(t *testing.T) {
-	t.Parallel()
-	s := newClusterSite(t, 3, unchanged)
+	race.Synctest(t, testLeaderCountsNoSkippedIndexes)
+}
+
+func testLeaderCountsNoSkippedIndexes(t *testing.T) {
+	s := newVirtualClusterSite(t, 3)
 	leader, follower := leaderOf(t, s.nodes), s.follower()
 	s.await("backup ./b @"+leader, 0)
 	stop(t, s.nodes[follower])

@@ -6,8 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/raftnode"
 )
 
 // virtualNetwork connects servers, HTTP handlers and raftctl within a synctest bubble.
@@ -24,6 +26,14 @@ func newVirtualNetwork(t *testing.T) *virtualNetwork {
 
 func (n *virtualNetwork) listen(address string) raft.StreamLayer {
 	return n.pipes.Listen(raft.ServerAddress(address))
+}
+
+// connect gives a server a transport on this network, in place of TCP.
+func (n *virtualNetwork) connect(c *raftnode.Config) {
+	c.Transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: n.listen(c.Advertise), MaxPool: 3, Timeout: 10 * time.Second, TLS: c.TLS, Logger: hclog.NewNullLogger(),
+	})
+	c.Advertise, c.TLS = "", nil
 }
 
 // serve serves a handler at http://host, until stop is called.
