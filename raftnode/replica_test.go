@@ -32,20 +32,35 @@ func startReplica(t *testing.T, dir, address string, voters []string, fsm raft.F
 	return replica
 }
 
-// startVoters returns the leader of three new voters, their addresses, and a free address.
-func startVoters(t *testing.T) (leader *raftnode.Node, voters []string, free string) {
-	addrs, nodes := child.FreeAddrs(t, 4), map[raft.ServerID]*raftnode.Node{}
-	for i, id := range []raft.ServerID{"n1", "n2", "n3"} {
-		// The default timeouts keep the first leader in office on a busy machine.
-		nodes[id] = open(t, raftnode.Config{Dir: t.TempDir(), ID: string(id), Advertise: addrs[i], Join: addrs[:3], Raft: raft.DefaultConfig()})
+// cluster is the voters. They run in real time, as the guide's code needs TCP, so any of them may lead.
+type cluster struct {
+	t      *testing.T
+	nodes  []*raftnode.Node
+	voters []string
+}
+
+// startVoters returns three new voters, and two free addresses.
+func startVoters(t *testing.T) (c cluster, free []string) {
+	addrs := child.FreeAddrs(t, 5)
+	c = cluster{t: t, voters: addrs[:3]}
+	for i, id := range []string{"n1", "n2", "n3"} {
+		c.nodes = append(c.nodes, open(t, raftnode.Config{Dir: t.TempDir(), ID: id, Advertise: addrs[i], Join: c.voters}))
 	}
-	propose(t, nodes["n1"], "first")
-	eventually(t, "a server leads", func() bool {
-		_, id := nodes["n1"].LeaderWithID()
-		leader = nodes[id]
-		return leader != nil
+	propose(t, c.nodes[0], "first")
+	return c, addrs[3:]
+}
+
+// onLeader repeats a call until it succeeds on one of the voters.
+func (c cluster) onLeader(what string, call func(leader *raftnode.Node) error) {
+	c.t.Helper()
+	eventually(c.t, what, func() bool {
+		return slices.ContainsFunc(c.nodes, func(n *raftnode.Node) bool { return n.State() == raft.Leader && call(n) == nil })
 	})
-	return leader, addrs[:3], addrs[3]
+}
+
+func (c cluster) addReplica(address string) {
+	c.t.Helper()
+	c.onLeader("AddNonvoter succeeds", func(leader *raftnode.Node) error { return addReplica(leader, address) })
 }
 
 func eventually(t *testing.T, what string, holds func() bool) {
@@ -63,12 +78,13 @@ func listsReplicaAs(node *raftnode.Node, suffrage raft.ServerSuffrage) bool {
 	})
 }
 
-// checkReplica checks that the replica reads a write of the leader, forwards one, and has no vote.
-func checkReplica(t *testing.T, leader, replica *raftnode.Node, fsm *rafttest.MockFSM, command string) {
+// checkReplica checks that the replica reads a write of a voter, forwards one, and has the given suffrage.
+func (c cluster) checkReplica(replica *raftnode.Node, fsm *rafttest.MockFSM, want raft.ServerSuffrage, command string) {
+	t := c.t
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	propose(t, leader, command)
+	propose(t, c.nodes[0], command)
 	_, err := replica.ReadIndex(ctx)
 	must(t, err)
 	if logs := fsm.Logs(); len(logs) == 0 || string(logs[len(logs)-1]) != command {
@@ -76,34 +92,40 @@ func checkReplica(t *testing.T, leader, replica *raftnode.Node, fsm *rafttest.Mo
 	}
 	propose(t, replica, "forwarded")
 	// Only a Staging member is ever promoted, so there is nothing more to wait for.
-	if !listsReplicaAs(replica, raft.Nonvoter) {
-		t.Errorf("%s: the configuration is %+v, want r1 as a non-voter", command, replica.GetConfiguration().Configuration().Servers)
+	if !listsReplicaAs(replica, want) {
+		t.Errorf("%s: the configuration is %+v, want r1 as a %v", command, replica.GetConfiguration().Configuration().Servers, want)
 	}
 }
 
 func TestReadReplicaGetsNoVote(t *testing.T) {
 	t.Parallel()
-	leader, voters, address := startVoters(t)
-	must(t, addReplica(leader, address))
-	dir := t.TempDir()
-	for _, start := range []struct{ name, dir string }{{"first start", dir}, {"restart", dir}, {"lost disk", t.TempDir()}} {
+	c, free := startVoters(t)
+	run := func(name, dir, address string) {
 		fsm := new(rafttest.MockFSM)
-		replica := startReplica(t, start.dir, address, voters, fsm)
-		checkReplica(t, leader, replica, fsm, start.name)
+		replica := startReplica(t, dir, address, c.voters, fsm)
+		c.checkReplica(replica, fsm, raft.Nonvoter, name)
 		stop(t, replica)
 	}
+	dir := t.TempDir()
+	c.addReplica(free[0])
+	run("first start", dir, free[0])
+	run("restart", dir, free[0])
+	run("lost disk", t.TempDir(), free[0])
+	c.addReplica(free[1])
+	run("new machine", t.TempDir(), free[1])
 }
 
+// A server that AddNonvoter has named at another address is like one that it has not named at all.
 func TestReadReplicaThatStartsTooEarlyMustBeDemoted(t *testing.T) {
 	t.Parallel()
-	leader, voters, address := startVoters(t)
+	c, free := startVoters(t)
+	c.addReplica(free[0])
 	fsm := new(rafttest.MockFSM)
-	replica := startReplica(t, t.TempDir(), address, voters, fsm)
-	eventually(t, "r1 is a voter", func() bool { return listsReplicaAs(leader, raft.Voter) })
-	must(t, addReplica(leader, address))
-	if !listsReplicaAs(leader, raft.Voter) {
-		t.Fatal("AddNonvoter has taken the vote away")
-	}
-	must(t, leader.DemoteVoter("r1", 0, 0).Error())
-	checkReplica(t, leader, replica, fsm, "demoted")
+	replica := startReplica(t, t.TempDir(), free[1], c.voters, fsm)
+	eventually(t, "r1 is a voter", func() bool { return listsReplicaAs(replica, raft.Voter) })
+	c.nodes = append(c.nodes, replica) // it may lead now
+	c.addReplica(free[1])
+	c.checkReplica(replica, fsm, raft.Voter, "added too late")
+	c.onLeader("DemoteVoter succeeds", func(leader *raftnode.Node) error { return leader.DemoteVoter("r1", 0, 0).Error() })
+	c.checkReplica(replica, fsm, raft.Nonvoter, "demoted")
 }
