@@ -119,8 +119,9 @@ func planRecovery(search *baseSearch, stable StableStore, trans Transport) (Reco
 // deletes the log once the snapshot is durable and recorded. An error before the snapshot is durable
 // leaves the stores as they were, except for entries that a start would discard too. If only the
 // deletion fails, the recovery is still complete. A failed or interrupted recovery can safely be
-// repeated. If the recovery can't use a snapshot that the server had stored but not yet restored, it
-// goes on from the one before, and so does the next start.
+// repeated. But if Persist has failed and closed its sink, and a custom store lists only its newest
+// snapshot, remove that one first. If the recovery can't use a snapshot that the server had stored but
+// not yet restored, it goes on from the one before, and so does the next start.
 //
 // fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
 // however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
