@@ -29,7 +29,9 @@ import (
 // SnapshotAndRestore and RestoreReplacesAll.
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
-// virtual time, from 2000 to 2150. They call newFSM inside a [testing/synctest] bubble.
+// virtual time, from 2000 to 2150. They use newFSM and its FSMs inside a [testing/synctest] bubble. If
+// a date in the future upsets something that all FSMs share, such as a rate limit, turn those dates off
+// with a RareDeviation for Clock.
 //
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
 // text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a
@@ -430,12 +432,9 @@ func (m *fsmProbe) statesApart(a, b raft.FSM) string {
 	return fmt.Sprintf("the states are %s and %s", x, y)
 }
 
-// savedStatesApart is statesApart for an FSM that may have come to its state in another way. It
+// savedStatesApart is statesApart for FSMs that have come to their states in different ways. It
 // ignores what no snapshot would keep, such as the difference between an empty slice and nil.
 func (m *fsmProbe) savedStatesApart(a, b raft.FSM) string {
-	if m.stateOf != nil && m.statesApart(a, b) == "" {
-		return ""
-	}
 	snapshotA, okA := trySnapshot(a)
 	snapshotB, okB := trySnapshot(b)
 	if !okA || !okB {

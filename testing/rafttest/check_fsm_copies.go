@@ -84,7 +84,8 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	gap, diff := muchLater, effectsApart(log, early, late)
-	if diff == "" {
+	if diff == "" && !m.deviations["Clock"].rare {
+		m.warmUp(log[:20])
 		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
 	}
 	if diff == "" {
@@ -95,6 +96,16 @@ func (m *fsmProbe) checkClock() {
 	}
 	m.errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
 		gap/(24*time.Hour), diff)
+}
+
+// warmUp takes and restores a snapshot in real time. A library may create a channel at its first use,
+// and the process would crash at a later use if that channel belonged to a bubble.
+func (m *fsmProbe) warmUp(log []*raft.Log) {
+	fsm := m.newFSM()
+	m.apply(fsm, log)
+	if snapshot, ok := trySnapshot(fsm); ok {
+		tryRestore(m.newFSM(), snapshot)
+	}
 }
 
 // effectSeenAfterAges returns a function that applies a log at the given age. It samples the state,

@@ -25,6 +25,8 @@ type auction struct {
 	mu    sync.Mutex
 	state auctionState
 	count int // of the items, which is derived from the state
+
+	first map[string]*auctionItem // those of the first snapshot
 }
 
 type auctionState struct {
@@ -106,6 +108,12 @@ func (f *auction) Snapshot() (raft.FSMSnapshot, error) {
 			state.Items[name] = &auctionItem{item.Bids, item.Deadline}
 		}
 	}
+	if f.first == nil {
+		f.first = state.Items
+	}
+	if f.habit == "keeps its first items" {
+		state.Items = f.first
+	}
 	if f.habit == "saves nothing expired" {
 		dropExpired(state.Items)
 	}
@@ -168,6 +176,7 @@ func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 	for habit, found := range map[string]map[string]string{
 		"copies shallowly":            {"SnapshotIsOfItsMoment": "shares memory"},
 		"refuses during a snapshot":   {"SnapshotIsOfItsMoment": "drops or refuses"},
+		"keeps its first items":       {"SnapshotIsOfItsMoment": "an earlier snapshot"},
 		"keeps its count":             {"RestoreReplacesAll": "derived from the old state"},
 		"keeps its count, and panics": {"RestoreReplacesAll": "the count is wrong"},
 		"forgets requests":            {"SnapshotAndRestore": "request IDs"},
@@ -233,6 +242,26 @@ func TestCheckFSMAppliesBatchesDuringASnapshot(t *testing.T) {
 		suite: fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{}),
 		found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
 	}})
+}
+
+// pooledAuction takes its snapshots with a token from a pool that it creates on first use, as some
+// compressors do.
+type pooledAuction struct {
+	*auction
+	pool func() chan bool
+}
+
+func (f pooledAuction) Snapshot() (raft.FSMSnapshot, error) {
+	f.pool() <- true
+	defer func() { <-f.pool() }()
+	return f.auction.Snapshot()
+}
+
+func TestClockCreatesNoSharedChannelInABubble(t *testing.T) {
+	pool := sync.OnceValue(func() chan bool { return make(chan bool, 1) })
+	newFSM := func() raft.FSM { return pooledAuction{newAuction(""), pool} }
+	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return fsm.(pooledAuction).state }}
+	passes(t, fsmSuite(t, newFSM, auctionCommand(0), options), "Clock SnapshotAndRestore")
 }
 
 // stack is an FSM whose snapshot turns an empty slice into nil, as gob does.

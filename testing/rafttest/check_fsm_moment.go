@@ -19,6 +19,8 @@ const (
 		"including what pointers, maps and slices refer to. If SnapshotAndRestore fails too, mend that first."
 	lostCommands = "with an open snapshot and without one, %s\n" +
 		"Apply probably drops or refuses commands while a snapshot is open. It may wait instead."
+	staleSnapshot = "in an FSM's later snapshot and in the first of another, %s\n" +
+		"Snapshot probably keeps something of an earlier snapshot, such as its bytes or a map."
 )
 
 func (m *fsmProbe) checkMoment() {
@@ -41,20 +43,29 @@ func (m *fsmProbe) checkMoment() {
 // momentsApart takes many snapshots, because one may be followed by no command that reveals a
 // mistake. It describes the first difference from an FSM that applies nothing meanwhile, or returns "".
 func (m *fsmProbe) momentsApart() string {
-	fsm, want, log := m.newFSM(), m.newFSM(), m.log(1, 1000)
-	for part := range slices.Chunk(log[:400], 20) {
+	fsm, want, log := m.newFSM(), m.newFSM(), m.log(1, 400)
+	for part := range slices.Chunk(log, 20) {
 		if diff := m.momentApart(fsm, want, part, 10); diff != "" {
 			return diff
 		}
 	}
-	// A command may replace what a snapshot shares before a rarer one changes it, so short moments
-	// follow. They end early if the FSM is slow, or if Apply waits.
-	began, waits := time.Now(), m.waits
-	for part := range slices.Chunk(log[400:], 2) {
+	untouched := m.newFSM()
+	m.serve(untouched, log)
+	if diff := m.savedStatesApart(want, untouched); diff != "" {
+		return fmt.Sprintf(staleSnapshot, diff)
+	}
+	return m.shortMomentsApart()
+}
+
+// shortMomentsApart keeps each snapshot open for only two commands, because a common command may
+// replace what it shares before a rare one changes that. It ends early if the FSM is slow, or waits.
+func (m *fsmProbe) shortMomentsApart() string {
+	fsm, want, began, waits := m.newFSM(), m.newFSM(), time.Now(), m.waits
+	for part := range slices.Chunk(m.log(2, 600), 2) {
 		if diff := m.momentApart(fsm, want, part, 0); diff != "" {
 			return diff
 		}
-		if time.Since(began) > 5*time.Second || m.waits > waits+20 {
+		if time.Since(began) > 3*time.Second || m.waits > waits+20 {
 			break
 		}
 	}
@@ -82,18 +93,26 @@ func (m *fsmProbe) momentApart(fsm, want raft.FSM, log []*raft.Log, duringPersis
 			return fmt.Sprintf(sharedMemory, diff)
 		}
 	}
-	if diff := cmp.Or(resultsApart(log, results, m.serve(want, log)), m.savedStatesApart(fsm, want)); diff != "" {
+	statesApart := m.statesApart
+	if m.stateOf == nil {
+		statesApart = m.savedStatesApart // which passes over a Snapshot that fails
+	}
+	if diff := cmp.Or(resultsApart(log, results, m.serve(want, log)), statesApart(fsm, want)); diff != "" {
 		return fmt.Sprintf(lostCommands, diff)
 	}
 	return ""
 }
 
-// serve applies a log by the method that a server would call, and returns the results.
-func (m *fsmProbe) serve(fsm raft.FSM, log []*raft.Log) []any {
-	if batching, ok := fsm.(raft.BatchingFSM); ok {
-		return m.applyBatch(batching, log)
+// serve applies a log, entry by entry, with the method that a server would call. It returns the results.
+func (m *fsmProbe) serve(fsm raft.FSM, log []*raft.Log) (results []any) {
+	batching, ok := fsm.(raft.BatchingFSM)
+	if !ok {
+		return m.apply(fsm, log)
 	}
-	return m.apply(fsm, log)
+	for batch := range slices.Chunk(log, 1) {
+		results = append(results, m.applyBatch(batching, batch)...)
+	}
+	return results
 }
 
 // snapshotBeside lets persist write an open snapshot while an applier works through its log, and

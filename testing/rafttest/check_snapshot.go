@@ -242,9 +242,11 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			_ = sink.Close() // a store may refuse an outdated snapshot
 			s.verifyNewest(newer)
 			s.verifyOpen(newer)
-			s.tryWrite(newSnapshotOf(12, 2, 1000)) // its Create was slow
-			s.verifyNewest(newer)
-			s.verifyOpen(newer)
+			newest := newSnapshotOf(15, 2, 1000)
+			s.write(newest)
+			s.tryWrite(newSnapshotOf(14, 2, 1000)) // its Create was slow
+			s.verifyNewest(newest)
+			s.verifyOpen(newest)
 		},
 	},
 	{

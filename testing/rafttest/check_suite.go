@@ -174,6 +174,7 @@ func (p *probe) awaitWhileBusy(done <-chan struct{}, limit time.Duration) bool {
 			if p.progress.Load() == before {
 				return false
 			}
+			p.tolerate() // a Deviation may say that the check is too slow
 		}
 	}
 }
