@@ -615,6 +615,25 @@ func TestRecoverClusterWithDurableFSM(t *testing.T) {
 	}
 }
 
+// The FSM has the state of the snapshot 9@2, until its failure with the pending 12@2 empties it. It
+// can then no longer make up for what the snapshot 4@2 lacks.
+func TestRecoveryAsksADurableFSMAgainAfterAFailedRestore(t *testing.T) {
+	disk, fsm := diskOf(t, "4@2", "", "a", "b"), &diskFSM{refuses: 2, empties: true}
+	for _, index := range []uint64{9, 12} {
+		sink, err := disk.Create(1, index, 2, oneVoter, 1, nil)
+		must(t, err)
+		must(t, sink.(*simSnapshot).put())
+	}
+	storeRecord(t, disk, disk.snaps[1].meta.ID, disk.snaps[2].meta.ID)
+	fsm.last = entryID{9, 2}
+	fsm.flush()
+	conf := DefaultConfig()
+	conf.LocalID, conf.Logger = "a", nullLogger
+	if err := RecoverCluster(conf, fsm, disk, disk, disk, addrTransport{}, oneVoter); !errors.Is(err, errOnlyCopy) {
+		t.Errorf("the recovery has restored %v, and returns %v", fsm.restored, err)
+	}
+}
+
 // wastefulFSM is an FSM that erases each entry that it applies.
 type wastefulFSM struct{ journal }
 

@@ -171,6 +171,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	own := *conf // copied, because Config.logger may set LogOutput
 	logger := own.logger()
 	last, err := replay(fsm, search, logger, recoveryRestorer(conf, fsm, configuration, search.unfinished, logger))
+	if errors.Is(err, errNoUsableSnapshot) && search.durable == nil {
+		return fmt.Errorf("failed to restore any of the available snapshots: %w", search.snaps.explain(err))
+	}
 	if err != nil {
 		return search.snaps.explain(err)
 	}
@@ -336,18 +339,7 @@ func recoveryRestorer(conf *Config, fsm FSM, members Configuration, unfinished *
 // DurableFSM gets only the entries that it lacks, and those that it has beyond the log count as
 // committed.
 func replay(fsm FSM, search *baseSearch, logger hclog.Logger, restore restoreFunc) (entryID, error) {
-	isDurable := search.durable != nil
-	if isDurable {
-		held, err := lastDurable(search.durable)
-		if err != nil {
-			return entryID{}, err
-		}
-		search.facts.Held = held.entry()
-	}
 	meta, err := search.choose(logger, search.opening(restore))
-	if errors.Is(err, errNoUsableSnapshot) && !isDurable {
-		err = fmt.Errorf("failed to restore any of the available snapshots: %w", err)
-	}
 	if err != nil {
 		return entryID{}, err
 	}
@@ -358,7 +350,7 @@ func replay(fsm FSM, search *baseSearch, logger hclog.Logger, restore restoreFun
 		return held, err
 	}
 	err = applyCommands(fsm, search.logs, held.index+1, last.index)
-	if err != nil && isDurable {
+	if err != nil && search.durable != nil {
 		err = fmt.Errorf("%w; the FSM may now hold uncommitted entries: repeat the recovery, or empty the FSM before starting", err)
 	}
 	return last, err

@@ -171,6 +171,17 @@ func TestStartRefusesWhileItsOnlySnapshotCannotBeRead(t *testing.T) {
 	s.expect("applied=[stray]", "start n1", "status n1")
 }
 
+// The log is behind the newest snapshot, so the older one is not tried.
+func TestRecoveryKeepsItsTextIfASnapshotCannotBeRead(t *testing.T) {
+	s, n := behind(t, new(journal), true)
+	s.perform("wait 1s n1", "crash n3")
+	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, n.disk.snaps[1].meta.ID, false}
+	const want = "failed to restore any of the available snapshots: failed to load any existing snapshots: snapshot 2-7-2 can't be read"
+	if err := RecoverCluster(s.conf(n.id), new(journal), d, d, d, nil, onlyN1); !strings.HasPrefix(fmt.Sprint(err), want) {
+		t.Errorf("the recovery returns %v", err)
+	}
+}
+
 // unopenedJournal is an FSM and a store in which one snapshot is listed, but can't be read.
 type unopenedJournal struct {
 	*journal

@@ -192,6 +192,13 @@ func (s *baseSearch) choose(logger hclog.Logger, restore func(listed *SnapshotMe
 
 // decide sets s.decision. A DurableFSM restores the chosen snapshot only if it has to (R27).
 func (s *baseSearch) decide() error {
+	if s.durable != nil && s.facts.Purpose == logbase.ToRecover { // a failed restore may have emptied it
+		held, err := lastDurable(s.durable)
+		if err != nil {
+			return err
+		}
+		s.facts.Held = held.entry()
+	}
 	s.decision = logbase.Decide(s.facts)
 	if err := cmp.Or(s.logErr, s.refusal()); err != nil {
 		return err
@@ -271,15 +278,15 @@ func (s *baseSearch) refusal() error {
 	}
 }
 
-// onlyCopy words a refusal for the reason OnlyCopy. The failure goes first, if there is one: it may
-// be the FSM's, and then nothing is wrong with the files.
+// onlyCopy words a refusal for the reason OnlyCopy. Unless a file is known to be damaged, the failure
+// goes first: it may be the FSM's, and then nothing is wrong with the snapshot.
 func (s *baseSearch) onlyCopy(r *logbase.Refusal) error {
 	advice := remedy
 	if s.facts.Purpose == logbase.ToRecover {
 		advice = "to recover without that data, remove the snapshot from the snapshot store"
 	}
 	err := fmt.Errorf("snapshot %s %w: the log ends at %d; %s", r.Snapshot, errOnlyCopy, r.End.Index, advice)
-	if s.failure == nil {
+	if s.failure == nil || s.snaps.hasDamagedFile() {
 		return err
 	}
 	return fmt.Errorf("%w: %w; unless you can correct that, %w", errNoUsableSnapshot, s.failure, err)
