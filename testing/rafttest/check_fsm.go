@@ -30,8 +30,9 @@ import (
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
 // virtual time, from 2000 to 2150. They use newFSM and its FSMs inside a [testing/synctest] bubble. If
-// a date in the future upsets something that all FSMs share, such as a rate limit, turn those dates off
-// with a RareDeviation for Clock.
+// that upsets something that all FSMs share, such as a rate limit, or a pool that then ends the process
+// with "synctest channel from outside bubble", pass [FSMState]. If it persists, turn the dates in the
+// future off with a RareDeviation for Clock.
 //
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
 // text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a

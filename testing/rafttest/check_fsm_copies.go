@@ -84,8 +84,8 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	gap, diff := muchLater, effectsApart(log, early, late)
-	if diff == "" && !m.deviations["Clock"].rare {
-		m.warmUp(log[:20])
+	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges(log) {
+		m.warmUp(log)
 		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
 	}
 	if diff == "" {
@@ -96,6 +96,29 @@ func (m *fsmProbe) checkClock() {
 	}
 	m.errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
 		gap/(24*time.Hour), diff)
+}
+
+// mayDifferAfterAges reports whether a log, or a part of it, seems to have another effect after ages.
+// Only then must the Snapshot and Restore of an FSM with FSMState run in a bubble, which some can't.
+func (m *fsmProbe) mayDifferAfterAges(log []*raft.Log) bool {
+	if m.stateOf == nil {
+		return true
+	}
+	var parts [][]*raft.Log
+	for _, size := range []int{20, 100, len(log)} {
+		parts = slices.AppendSeq(parts, slices.Chunk(log, size))
+	}
+	effectsAt := func(age time.Duration) (effects []effect) {
+		m.later(age, func() {
+			for _, part := range parts {
+				effects = append(effects, m.effect(part))
+			}
+		})
+		return effects
+	}
+	return !slices.EqualFunc(effectsAt(0), effectsAt(ages), func(a, b effect) bool {
+		return slices.EqualFunc(a.results, b.results, sim.SameResult) && reflect.DeepEqual(a.state, b.state)
+	})
 }
 
 // warmUp takes and restores a snapshot in real time. A library may create a channel at its first use,

@@ -258,10 +258,22 @@ func (f pooledAuction) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 func TestClockCreatesNoSharedChannelInABubble(t *testing.T) {
-	pool := sync.OnceValue(func() chan bool { return make(chan bool, 1) })
-	newFSM := func() raft.FSM { return pooledAuction{newAuction(""), pool} }
-	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return fsm.(pooledAuction).state }}
-	passes(t, fsmSuite(t, newFSM, auctionCommand(0), options), "Clock SnapshotAndRestore")
+	for _, hidesExpired := range []bool{false, true} {
+		isUsed := false
+		pool := sync.OnceValue(func() chan bool { isUsed = true; return make(chan bool, 1) })
+		newFSM := func() raft.FSM { return pooledAuction{newAuction(""), pool} }
+		s := fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{fsmState: func(fsm raft.FSM) any {
+			items := maps.Clone(fsm.(pooledAuction).state.Items)
+			if hidesExpired {
+				dropExpired(items)
+			}
+			return items
+		}})
+		if passes(t, s, "Clock"); isUsed != hidesExpired {
+			t.Errorf("FSMState hides what has expired: %v, but Clock takes snapshots: %v", hidesExpired, isUsed)
+		}
+		passes(t, s, "SnapshotAndRestore")
+	}
 }
 
 // stack is an FSM whose snapshot turns an empty slice into nil, as gob does.

@@ -49,12 +49,23 @@ func (m *fsmProbe) momentsApart() string {
 			return diff
 		}
 	}
-	untouched := m.newFSM()
-	m.serve(untouched, log)
-	if diff := m.savedStatesApart(want, untouched); diff != "" {
-		return fmt.Sprintf(staleSnapshot, diff)
+	if diff := m.laterSnapshotApart(want, log); diff != "" {
+		return diff
 	}
 	return m.shortMomentsApart()
+}
+
+// laterSnapshotApart compares the next snapshot of an FSM that has applied a log with another's first.
+func (m *fsmProbe) laterSnapshotApart(fsm raft.FSM, log []*raft.Log) string {
+	if _, ok := m.deviations["RestoreReplacesAll"]; ok {
+		return "" // its snapshots may be incremental
+	}
+	untouched := m.newFSM()
+	m.serve(untouched, log)
+	if diff := m.savedStatesApart(fsm, untouched); diff != "" {
+		return fmt.Sprintf(staleSnapshot, diff)
+	}
+	return ""
 }
 
 // shortMomentsApart keeps each snapshot open for only two commands, because a common command may

@@ -50,7 +50,11 @@ func (m *fsmProbe) retriesApart() string {
 				got[i] = want[i] // a remembered result may come back with nil for an empty slice
 			}
 		}
-		if diff := cmp.Or(resultsApart(repeated, got, want), m.savedStatesApart(copied, original)); diff != "" {
+		diff := resultsApart(repeated, got, want)
+		if diff == "" && (m.stateOf == nil || m.statesApart(copied, original) != "") {
+			diff = m.savedStatesApart(copied, original)
+		}
+		if diff != "" {
 			return fmt.Sprintf(forgottenRequests, diff)
 		}
 	}
