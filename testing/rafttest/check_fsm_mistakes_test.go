@@ -137,6 +137,8 @@ func (f *auction) Restore(r io.ReadCloser) error {
 	if err := json.NewDecoder(r).Decode(&state); err != nil {
 		return err
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if !strings.HasPrefix(f.habit, "keeps its count") {
 		f.count = 0
 	}
