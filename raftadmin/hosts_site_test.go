@@ -1,7 +1,6 @@
 package raftadmin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -219,9 +218,7 @@ func (s *hostSite) raftctl(line string) (exit int, output string) {
 	if s.network != nil {
 		return s.network.raftctl(args...)
 	}
-	var out bytes.Buffer
-	exit = (&command{&out, &out}).run(args)
-	return exit, out.String()
+	return raftctl(args...)
 }
 
 func hasAll(text string, parts []string) bool {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/pauses"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -148,11 +150,19 @@ func TestJudgeStrangers(t *testing.T) {
 	}
 }
 
-// raftctl runs a command, and returns its exit status and all of its output.
+// unanswered matches the output of a command that no server has answered in time.
+var unanswered = regexp.MustCompile(`(?m): timed out$|no host answers`)
+
+// raftctl runs a command in real time, and returns its exit status and all of its output. The servers
+// stand still with this process, so it repeats a command that got no answer during a pause.
 func raftctl(args ...string) (exit int, text string) {
-	var out bytes.Buffer
-	exit = (&command{&out, &out}).run(args)
-	return exit, out.String()
+	for attempt := 1; ; attempt++ {
+		var out bytes.Buffer
+		hasPaused := pauses.During(func() { exit = (&command{&out, &out}).run(args) })
+		if !hasPaused || !unanswered.Match(out.Bytes()) || attempt == 5 {
+			return exit, out.String()
+		}
+	}
 }
 
 // raftctl detects that two URLs belong to different clusters by comparing the reports from both.

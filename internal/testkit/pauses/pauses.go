@@ -1,4 +1,5 @@
-// Package pauses leaves tests out of the runs in which testing/stall pauses their process.
+// Package pauses lets tests notice a pause of their process, or leaves them out of the runs in which
+// testing/stall makes such pauses.
 package pauses
 
 import (
@@ -7,6 +8,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"testing"
+	"time"
 )
 
 // Variable names the environment variable in which testing/stall passes its process ID. The
@@ -31,4 +33,28 @@ func SkipVirtual(t testing.TB) {
 	if isPaused() && bytes.Contains(debug.Stack(), []byte("testing.tRunner(")) {
 		Skip(t, "virtual time does not notice them")
 	}
+}
+
+// During calls f, and reports whether the process has stood still for half a second meanwhile.
+func During(f func()) (hasPaused bool) {
+	done, result := make(chan struct{}), make(chan bool)
+	last := time.Now()
+	go func() {
+		var longest time.Duration
+		for isRunning := true; isRunning; {
+			select {
+			case <-done:
+				isRunning = false
+			case <-time.After(20 * time.Millisecond):
+			}
+			longest, last = max(longest, time.Since(last)), time.Now()
+		}
+		result <- longest > time.Second/2
+	}()
+	defer func() {
+		close(done)
+		hasPaused = <-result
+	}()
+	f()
+	return false
 }
