@@ -38,9 +38,9 @@ import (
 // worse. If too few of the others store entries in time, the heartbeats of their majority suffice:
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
 // is not suspended at all. The guard also can't see a loss from before this leader's term, or keep
-// the voter from voting a second time in a term. If the leader has had no answer to a heartbeat from
-// the voter before the loss, the first one counts for reads; see minExpectedLastIndex. The guard is off
-// with a ProtocolVersion below 3.
+// the voter from voting a second time in a term. If the voter has answered none of this leader's
+// heartbeats before the loss, its first answer can confirm a stale read; see minExpectedLastIndex. The
+// guard is off with a ProtocolVersion below 3.
 
 // logLoss tracks whether a peer has lost entries that it had acknowledged, and whether the leader
 // sends it nothing for that reason.

@@ -42,7 +42,8 @@ import (
 // No check finds a mistake that command does not exercise, such as a panic at a malformed command.
 // Nor does any find a dependence on what all FSMs of one process share, such as the time zone, the
 // host's name or the environment, or on state that neither the results nor the compared state show.
-// A Snapshot or Restore that drops what has expired by the clock passes too.
+// A Snapshot or Restore that drops what has expired by the clock passes too, and so may one that fails
+// only in rare states. A slow FSM gets fewer snapshots, so a rare command may reveal no shallow copy.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)

@@ -12,7 +12,7 @@ import (
 
 // This file checks an FSM that applies commands while a snapshot is open, as it does on a server.
 
-// These are the formats of its findings.
+// These formats describe a difference between two states, and name its likely cause.
 const (
 	sharedMemory = "in a snapshot that was persisted after later commands, and at the call of Snapshot, %s\n" +
 		"The snapshot probably shares memory with the live state. Snapshot must copy all that Apply changes in place, " +

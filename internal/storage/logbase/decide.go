@@ -158,8 +158,8 @@ func (v *view) reaches(end Entry, newest *Snapshot) bool {
 	}
 }
 
-// isHeldBeyond reports whether a DurableFSM reaches the newest snapshot itself, and keeps that state.
-// It would be restored from a snapshot that ends at end, if that one or its log went up to its index.
+// isHeldBeyond reports whether a DurableFSM has the newest snapshot's state, and would keep it beside
+// the snapshot that ends at end. It does so only if its index is above that snapshot and the log.
 func (v *view) isHeldBeyond(end Entry, newest *Snapshot) bool {
 	return v.FSM == Durable && v.Held.atLeast(newest.End) && v.Held.Index > v.Log.endAfter(end).Index
 }
