@@ -84,7 +84,7 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	gap, diff := muchLater, effectsApart(log, early, late)
-	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges(log) {
+	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges() {
 		m.warmUp(log)
 		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
 	}
@@ -98,20 +98,22 @@ func (m *fsmProbe) checkClock() {
 		gap/(24*time.Hour), diff)
 }
 
-// mayDifferAfterAges reports whether a log, or a part of it, seems to have another effect after ages.
+// mayDifferAfterAges reports whether logs of several lengths seem to have another effect after ages.
 // Only then must the Snapshot and Restore of an FSM with FSMState run in a bubble, which some can't.
-func (m *fsmProbe) mayDifferAfterAges(log []*raft.Log) bool {
+func (m *fsmProbe) mayDifferAfterAges() bool {
 	if m.stateOf == nil {
 		return true
 	}
-	var parts [][]*raft.Log
-	for _, size := range []int{20, 100, len(log)} {
-		parts = slices.AppendSeq(parts, slices.Chunk(log, size))
+	var logs [][]*raft.Log // each from its start, because a command may need earlier ones
+	for _, size := range []int{20, 100, 500} {
+		for seed := range uint64(500 / size) {
+			logs = append(logs, m.log(seed+1, size))
+		}
 	}
 	effectsAt := func(age time.Duration) (effects []effect) {
 		m.later(age, func() {
-			for _, part := range parts {
-				effects = append(effects, m.effect(part))
+			for _, log := range logs {
+				effects = append(effects, m.effect(log))
 			}
 		})
 		return effects

@@ -305,6 +305,60 @@ func TestMomentsTakeAnEmptySliceForNil(t *testing.T) {
 	passes(t, fsmSuite(t, func() raft.FSM { return new(stack) }, tableCommand, options), "SnapshotIsOfItsMoment")
 }
 
+// jobs is a queue whose service never repeats a job, and lets one wait only for an earlier one.
+type jobs struct {
+	stack
+	applyAsserts bool
+}
+
+func (f *jobs) Apply(e *raft.Log) any {
+	if f.applyAsserts {
+		assertMayFollow(f.Items, e.Data)
+	}
+	f.Items = append(f.Items, e.Data...)
+	return nil
+}
+
+func assertMayFollow(queued, job []byte) {
+	id, awaited, _ := bytes.Cut(bytes.TrimSpace(job), []byte(" "))
+	if bytes.Contains(queued, id) || !bytes.Contains(queued, awaited) {
+		panic("no history leads to the job " + string(job))
+	}
+}
+
+// jobCommand returns a workload in which every nth job waits for the first.
+func jobCommand(n int) func(*rand.Rand) []byte {
+	histories := map[*rand.Rand][]uint64{}
+	return func(rng *rand.Rand) []byte {
+		id := rng.Uint64()
+		history := append(histories[rng], id)
+		histories[rng] = history
+		if len(history)%n == 0 {
+			return fmt.Appendf(nil, "%x %x\n", id, history[0])
+		}
+		return fmt.Appendf(nil, "%x\n", id)
+	}
+}
+
+func TestFSMMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
+	options := &checkOptions{fsmState: func(fsm raft.FSM) any {
+		var queued []byte
+		for job := range bytes.Lines(fsm.(*jobs).Items) {
+			assertMayFollow(queued, job)
+			queued = append(queued, job...)
+		}
+		return queued
+	}}
+	for _, applyAsserts := range []bool{false, true} {
+		for _, n := range []int{2, 100} {
+			t.Run(fmt.Sprintf("Apply asserts: %v, one job in %d waits", applyAsserts, n), func(t *testing.T) {
+				newFSM := func() raft.FSM { return &jobs{applyAsserts: applyAsserts} }
+				passes(t, fsmSuite(t, newFSM, jobCommand(n), options), "Clock, SnapshotAndRestore, RestoreReplacesAll")
+			})
+		}
+	}
+}
+
 // passes runs some checks of a suite, and returns the verdict of the last.
 func passes(t *testing.T, s suite, checks string) (v verdict) {
 	t.Helper()

@@ -31,6 +31,7 @@ func (m *fsmProbe) checkRestore() {
 // retriesApart repeats the commands before a snapshot, as clients do that have got no answer. It
 // describes how the restored FSM then differs from the original, or returns "".
 func (m *fsmProbe) retriesApart() string {
+	defer m.passOverPanic()
 	original, log := m.newFSM(), m.log(1, 100)
 	m.apply(original, log)
 	copied := m.restored(m.snapshot(original))
@@ -82,6 +83,14 @@ func (m *fsmProbe) tryApply(fsm raft.FSM, log []*raft.Log) (results []any, err e
 	return results, nil
 }
 
+// passOverPanic is deferred by a probe that repeats or skips commands, and ends it without a finding.
+// FSMState may panic at a state that no history of its service leads to.
+func (m *fsmProbe) passOverPanic() {
+	if recover() != nil {
+		m.abandonFSMs()
+	}
+}
+
 // abandonFSMs closes the check's FSMs, of which one may be broken, or may still hold its lock.
 func (m *fsmProbe) abandonFSMs() {
 	for _, fsm := range m.made {
@@ -127,11 +136,14 @@ func (m *fsmProbe) checkRestoreReplaces() {
 // into new ones. It describes how those then differ at commands of the given seed, or returns "". An
 // error means that the used FSM has panicked or halted.
 func (m *fsmProbe) leftoversApart(snapshots [][]byte, seed uint64) (string, error) {
+	defer m.passOverPanic()
 	const rounds, commands = 10, 40
 	used, before, after := m.newFSM(), m.log(2, rounds*commands), m.log(seed, rounds*commands)
 	for i := range rounds {
 		first := before[0].Index + uint64(2*i*commands)
-		m.apply(used, renumbered(before[i*commands:][:commands], first))
+		if _, err := m.tryApply(used, renumbered(before[i*commands:][:commands], first)); err != nil {
+			return "", nil // a command may need one that Restore has undone
+		}
 		snapshot := snapshots[i%len(snapshots)]
 		m.restore(used, snapshot)
 		fresh, log := m.restored(snapshot), renumbered(after[i*commands:][:commands], first+commands)
