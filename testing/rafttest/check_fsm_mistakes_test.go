@@ -326,6 +326,15 @@ func assertMayFollow(queued, job []byte) {
 	}
 }
 
+// assertValid returns a copy of a queue, and panics if no history leads to it.
+func assertValid(queue []byte) (queued []byte) {
+	for job := range bytes.Lines(queue) {
+		assertMayFollow(queued, job)
+		queued = append(queued, job...)
+	}
+	return queued
+}
+
 // jobCommand returns a workload in which every nth job waits for the first.
 func jobCommand(n int) func(*rand.Rand) []byte {
 	histories := map[*rand.Rand][]uint64{}
@@ -341,14 +350,7 @@ func jobCommand(n int) func(*rand.Rand) []byte {
 }
 
 func TestFSMMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
-	options := &checkOptions{fsmState: func(fsm raft.FSM) any {
-		var queued []byte
-		for job := range bytes.Lines(fsm.(*jobs).Items) {
-			assertMayFollow(queued, job)
-			queued = append(queued, job...)
-		}
-		return queued
-	}}
+	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return assertValid(fsm.(*jobs).Items) }}
 	for _, applyAsserts := range []bool{false, true} {
 		for _, n := range []int{2, 100} {
 			t.Run(fmt.Sprintf("Apply asserts: %v, one job in %d waits", applyAsserts, n), func(t *testing.T) {
@@ -357,6 +359,69 @@ func TestFSMMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
 			})
 		}
 	}
+}
+
+// checkedJobs asserts in Snapshot, under a lock that it then keeps.
+type checkedJobs struct {
+	stack
+	mu sync.Mutex
+}
+
+func (f *checkedJobs) Apply(e *raft.Log) any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.Items = append(f.Items, e.Data...)
+	return nil
+}
+
+func (f *checkedJobs) Snapshot() (raft.FSMSnapshot, error) {
+	f.mu.Lock()
+	assertValid(f.Items)
+	f.mu.Unlock()
+	return f.stack.Snapshot()
+}
+
+func TestSnapshotMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
+	newFSM := func() raft.FSM { return new(checkedJobs) }
+	passes(t, fsmSuite(t, newFSM, jobCommand(2), &checkOptions{}), "SnapshotAndRestore, RestoreReplacesAll")
+}
+
+// tiedJobs is deterministic only while no job is repeated.
+type tiedJobs struct{ jobs }
+
+func (f *tiedJobs) Apply(e *raft.Log) any {
+	if bytes.Contains(f.Items, e.Data) {
+		return rand.Uint64()
+	}
+	return f.jobs.Apply(e)
+}
+
+func TestRetriesBlameNoSnapshotIfFSMsDifferWithoutOne(t *testing.T) {
+	newFSM := func() raft.FSM { return new(tiedJobs) }
+	passes(t, fsmSuite(t, newFSM, jobCommand(2), &checkOptions{}), "SnapshotAndRestore")
+}
+
+// forgetfulJobs ignores a repeated job, unless it has got the job from a snapshot.
+type forgetfulJobs struct {
+	jobs
+	seen map[string]bool
+}
+
+func (f *forgetfulJobs) Apply(e *raft.Log) any {
+	if f.seen[string(e.Data)] {
+		return nil
+	}
+	f.seen[string(e.Data)] = true
+	return f.jobs.Apply(e)
+}
+
+func TestRetriesReportAStateThatOnlyTheRestoredFSMRefuses(t *testing.T) {
+	newFSM := func() raft.FSM { return &forgetfulJobs{seen: map[string]bool{}} }
+	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return assertValid(fsm.(*forgetfulJobs).Items) }}
+	testFaults(t, []fault{{
+		suite: fsmSuite(t, newFSM, jobCommand(2), options),
+		found: map[string]string{"SnapshotAndRestore": "no history leads to"},
+	}})
 }
 
 // passes runs some checks of a suite, and returns the verdict of the last.

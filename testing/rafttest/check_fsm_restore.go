@@ -24,27 +24,44 @@ func (m *fsmProbe) checkRestore() {
 		m.sameState("the state after Restore and more commands", m.state(copied), m.state(original))
 	}
 	if !m.deviations["SnapshotAndRestore"].rare {
-		m.reportIfRepeatable(m.retriesApart)
+		m.reportIfRepeatable(m.retriesAfterRestoreApart)
 	}
 }
 
-// retriesApart repeats the commands before a snapshot, as clients do that have got no answer. It
-// describes how the restored FSM then differs from the original, or returns "".
-func (m *fsmProbe) retriesApart() string {
-	defer m.passOverPanic()
-	original, log := m.newFSM(), m.log(1, 100)
-	m.apply(original, log)
-	copied := m.restored(m.snapshot(original))
+// retriesAfterRestoreApart repeats the commands before a snapshot, as clients do that have got no
+// answer. It describes how the restored FSM then differs from the original, or returns "".
+func (m *fsmProbe) retriesAfterRestoreApart() string {
+	log := m.log(1, 100)
+	original := m.applied(log)
+	diff := m.retriesApart(original, m.restored(m.snapshot(original)), log)
+	if diff == "" || m.retriesApart(m.applied(log), m.applied(log), log) != "" {
+		return "" // the snapshot is not to blame if FSMs differ without one
+	}
+	return "when earlier commands are repeated in a restored FSM and in the original, " + diff +
+		"\nThe snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
+}
+
+// applied returns a new FSM that has applied a log.
+func (m *fsmProbe) applied(log []*raft.Log) raft.FSM {
+	fsm := m.newFSM()
+	m.apply(fsm, log)
+	return fsm
+}
+
+// retriesApart repeats a log in two FSMs that contain it. It describes how they then differ, or
+// returns "".
+func (m *fsmProbe) retriesApart(original, copied raft.FSM, log []*raft.Log) string {
+	log = slices.Clone(log)
 	slices.Reverse(log) // an FSM may remember only the latest requests
 	// The states are compared often, since a later command may erase a difference.
 	for repeated := range slices.Chunk(renumbered(log, log[0].Index+1), 5) {
 		want, err := m.tryApply(original, repeated)
-		if err != nil {
+		if err != nil || m.refusesState(original) {
 			return "" // a service may never propose a command twice
 		}
 		got, err := m.tryApply(copied, repeated)
 		if err != nil {
-			return fmt.Sprintf(forgottenRequests, err)
+			return err.Error()
 		}
 		for i := range got {
 			if fmt.Sprint(got[i]) == fmt.Sprint(want[i]) {
@@ -56,14 +73,26 @@ func (m *fsmProbe) retriesApart() string {
 			diff = m.savedStatesApart(copied, original)
 		}
 		if diff != "" {
-			return fmt.Sprintf(forgottenRequests, diff)
+			return diff
 		}
 	}
 	return ""
 }
 
-const forgottenRequests = "when earlier commands are repeated in a restored FSM and in the original, %v\n" +
-	"The snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
+// refusesState reports whether FSMState, or else a snapshot, fails for an FSM. If so, it has closed
+// all FSMs.
+func (m *fsmProbe) refusesState(fsm raft.FSM) bool {
+	var ok bool
+	if m.stateOf == nil {
+		_, ok = trySnapshot(fsm)
+	} else {
+		ok = caught(func() error { m.stateOf(fsm); return nil }) == nil
+	}
+	if !ok {
+		m.abandonFSMs()
+	}
+	return !ok
+}
 
 // tryApply applies a log. After a panic or a Halt it returns an error, and has closed all FSMs.
 func (m *fsmProbe) tryApply(fsm raft.FSM, log []*raft.Log) (results []any, err error) {
@@ -81,14 +110,6 @@ func (m *fsmProbe) tryApply(fsm raft.FSM, log []*raft.Log) (results []any, err e
 		results = append(results, result)
 	}
 	return results, nil
-}
-
-// passOverPanic is deferred by a probe that repeats or skips commands, and ends it without a finding.
-// FSMState may panic at a state that no history of its service leads to.
-func (m *fsmProbe) passOverPanic() {
-	if recover() != nil {
-		m.abandonFSMs()
-	}
 }
 
 // abandonFSMs closes the check's FSMs, of which one may be broken, or may still hold its lock.
@@ -119,7 +140,7 @@ func (m *fsmProbe) checkRestoreReplaces() {
 		// may refuse to see a command twice.
 		diff, err := m.leftoversApart(snapshots, 2)
 		if err != nil {
-			diff, err = m.leftoversApart(snapshots, 3)
+			diff, err = m.leftoversApart(snapshots, 100)
 		}
 		if err != nil {
 			diff = err.Error()
@@ -132,21 +153,19 @@ func (m *fsmProbe) checkRestoreReplaces() {
 	})
 }
 
-// leftoversApart restores the snapshots in turn into an FSM that has applied commands of seed 2, and
-// into new ones. It describes how those then differ at commands of the given seed, or returns "". An
-// error means that the used FSM has panicked or halted.
+// leftoversApart restores the snapshots in turn into an FSM that has applied the logs of seed 2 and
+// up, and into new ones. It describes how those then differ at the logs of the given seed and up, or
+// returns "". An error means that the used FSM has panicked or halted.
 func (m *fsmProbe) leftoversApart(snapshots [][]byte, seed uint64) (string, error) {
-	defer m.passOverPanic()
 	const rounds, commands = 10, 40
-	used, before, after := m.newFSM(), m.log(2, rounds*commands), m.log(seed, rounds*commands)
-	for i := range rounds {
-		first := before[0].Index + uint64(2*i*commands)
-		if _, err := m.tryApply(used, renumbered(before[i*commands:][:commands], first)); err != nil {
-			return "", nil // a command may need one that Restore has undone
-		}
-		snapshot := snapshots[i%len(snapshots)]
+	used := m.newFSM()
+	for i := range uint64(rounds) {
+		// Each round has logs of its own, because a command may need the earlier ones of its log.
+		before, after := m.log(2+i, commands), m.log(seed+i, commands)
+		m.apply(used, before)
+		snapshot := snapshots[i%uint64(len(snapshots))]
 		m.restore(used, snapshot)
-		fresh, log := m.restored(snapshot), renumbered(after[i*commands:][:commands], first+commands)
+		fresh, log := m.restored(snapshot), renumbered(after, before[0].Index+commands)
 		want, err := m.tryApply(fresh, log)
 		if err != nil {
 			return "", nil
