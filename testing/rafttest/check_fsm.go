@@ -25,8 +25,8 @@ import (
 // command returns one command of a random workload, and must take all its randomness from rng.
 // Choose commands whose order affects both the state and the results. A check fails if the FSM
 // panics or returns a [raft.Halt], except at a command that the suite repeats as a client's retry.
-// If a repeated command would end the process, or make your own code fail t, turn the repetitions off
-// with a [RareDeviation] for SnapshotAndRestore and RestoreReplacesAll.
+// If your service never repeats a command, and a repetition fails the test or ends the process, turn
+// them off with a [RareDeviation] for SnapshotAndRestore and RestoreReplacesAll.
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
 // virtual time, from 2000 to 2150. They use newFSM and its FSMs inside a [testing/synctest] bubble. If

@@ -26,6 +26,9 @@ const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Secon
 // A bubble's clock starts in 2000.
 const ages = 150*365*24*time.Hour + muchLater
 
+// clockSample is the number of commands between two states that are compared after ages.
+const clockSample = 20
+
 // effect holds the responses and the final state of a fresh FSM that has applied a log.
 type effect struct {
 	results []any // the FSM's response to each command
@@ -84,7 +87,7 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	gap, diff := muchLater, effectsApart(log, early, late)
-	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges() {
+	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges(log) {
 		m.warmUp(log)
 		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
 	}
@@ -98,22 +101,17 @@ func (m *fsmProbe) checkClock() {
 		gap/(24*time.Hour), diff)
 }
 
-// mayDifferAfterAges reports whether logs of several lengths seem to have another effect after ages.
+// mayDifferAfterAges reports whether a log, or a prefix of it, seems to have another effect after ages.
 // Only then must the Snapshot and Restore of an FSM with FSMState run in a bubble, which some can't.
-func (m *fsmProbe) mayDifferAfterAges() bool {
+func (m *fsmProbe) mayDifferAfterAges(log []*raft.Log) bool {
 	if m.stateOf == nil {
 		return true
 	}
-	var logs [][]*raft.Log // each from its start, because a command may need earlier ones
-	for _, size := range []int{20, 100, 500} {
-		for seed := range uint64(500 / size) {
-			logs = append(logs, m.log(seed+1, size))
-		}
-	}
 	effectsAt := func(age time.Duration) (effects []effect) {
 		m.later(age, func() {
-			for _, log := range logs {
-				effects = append(effects, m.effect(log))
+			// Each prefix has its own FSM, because FSMState may return memory that Apply changes.
+			for size := clockSample; size <= len(log); size += clockSample {
+				effects = append(effects, m.effect(log[:size]))
 			}
 		})
 		return effects
@@ -141,7 +139,7 @@ func (m *fsmProbe) effectSeenAfterAges(age time.Duration) func([]*raft.Log) effe
 		var snapshots [][]byte
 		m.later(age, func() {
 			fsm := m.newFSM()
-			for part := range slices.Chunk(log, 20) {
+			for part := range slices.Chunk(log, clockSample) {
 				e.results = append(e.results, m.apply(fsm, part)...)
 				if snapshot, ok := trySnapshot(fsm); ok {
 					snapshots = append(snapshots, snapshot)

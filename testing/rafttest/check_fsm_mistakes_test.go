@@ -191,6 +191,37 @@ func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 	testFaults(t, faults)
 }
 
+// Each history begins with 100 commands that change nothing.
+func TestCheckFSMFindsLeftoversAfterALongSetUp(t *testing.T) {
+	lengths := map[*rand.Rand]int{}
+	command := func(rng *rand.Rand) []byte {
+		if lengths[rng]++; lengths[rng] <= 100 {
+			return []byte("end item 2020 same")
+		}
+		return auctionCommand(0)(rng)
+	}
+	testFaults(t, []fault{{
+		suite: auctionSuiteOf(t, "keeps its count", command),
+		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+	}})
+}
+
+// Only the 300th command of a history reads the clock, and the next one erases its effect.
+func TestCheckFSMFindsALateCommandThatReadsTheClock(t *testing.T) {
+	lengths := map[*rand.Rand]int{}
+	command := func(rng *rand.Rand) []byte {
+		verb := "offer"
+		if lengths[rng]++; lengths[rng] == 300 {
+			verb = "bid"
+		}
+		return fmt.Appendf(nil, "%s item 2020 %x", verb, rng.Uint64())
+	}
+	testFaults(t, []fault{{
+		suite: auctionSuiteOf(t, "reads the clock", command),
+		found: map[string]string{"Clock": "reads the clock"},
+	}})
+}
+
 func TestCheckFSMPassesUnusualFSMs(t *testing.T) {
 	for habit, checks := range map[string]string{
 		"waits for a snapshot":   "SnapshotIsOfItsMoment",
@@ -386,19 +417,22 @@ func TestSnapshotMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
 	passes(t, fsmSuite(t, newFSM, jobCommand(2), &checkOptions{}), "SnapshotAndRestore, RestoreReplacesAll")
 }
 
-// tiedJobs is deterministic only while no job is repeated.
+// tiedJobs tosses a coin if its first job is repeated, so two of them may agree by chance.
 type tiedJobs struct{ jobs }
 
 func (f *tiedJobs) Apply(e *raft.Log) any {
-	if bytes.Contains(f.Items, e.Data) {
-		return rand.Uint64()
+	if bytes.HasPrefix(f.Items, e.Data) {
+		return rand.IntN(2)
 	}
 	return f.jobs.Apply(e)
 }
 
 func TestRetriesBlameNoSnapshotIfFSMsDifferWithoutOne(t *testing.T) {
 	newFSM := func() raft.FSM { return new(tiedJobs) }
-	passes(t, fsmSuite(t, newFSM, jobCommand(2), &checkOptions{}), "SnapshotAndRestore")
+	s := fsmSuite(t, newFSM, jobCommand(2), &checkOptions{})
+	for range 50 {
+		passes(t, s, "SnapshotAndRestore")
+	}
 }
 
 // forgetfulJobs ignores a repeated job, unless it has got the job from a snapshot.

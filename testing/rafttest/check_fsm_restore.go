@@ -34,11 +34,18 @@ func (m *fsmProbe) retriesAfterRestoreApart() string {
 	log := m.log(1, 100)
 	original := m.applied(log)
 	diff := m.retriesApart(original, m.restored(m.snapshot(original)), log)
-	if diff == "" || m.retriesApart(m.applied(log), m.applied(log), log) != "" {
-		return "" // the snapshot is not to blame if FSMs differ without one
+	if diff == "" {
+		return ""
+	}
+	// The snapshot is not to blame if FSMs differ without one. They may agree by chance.
+	for range 10 {
+		if m.retriesApart(m.applied(log), m.applied(log), log) != "" {
+			return ""
+		}
 	}
 	return "when earlier commands are repeated in a restored FSM and in the original, " + diff +
-		"\nThe snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice."
+		"\nThe snapshot probably leaves out the request IDs, or the tickets of raftonce, so that a retry is applied twice." +
+		"\nIf your service never proposes a command twice, pass a RareDeviation for SnapshotAndRestore."
 }
 
 // applied returns a new FSM that has applied a log.
@@ -157,15 +164,16 @@ func (m *fsmProbe) checkRestoreReplaces() {
 // up, and into new ones. It describes how those then differ at the logs of the given seed and up, or
 // returns "". An error means that the used FSM has panicked or halted.
 func (m *fsmProbe) leftoversApart(snapshots [][]byte, seed uint64) (string, error) {
-	const rounds, commands = 10, 40
+	// Each round has logs of its own, because a command may need the earlier ones of its log. The last
+	// ones are long, because a workload may begin with a set-up.
+	sizes := append(slices.Repeat([]int{40}, 10), 300)
 	used := m.newFSM()
-	for i := range uint64(rounds) {
-		// Each round has logs of its own, because a command may need the earlier ones of its log.
-		before, after := m.log(2+i, commands), m.log(seed+i, commands)
+	for i, size := range sizes {
+		before, after := m.log(2+uint64(i), size), m.log(seed+uint64(i), size)
 		m.apply(used, before)
-		snapshot := snapshots[i%uint64(len(snapshots))]
+		snapshot := snapshots[i%len(snapshots)]
 		m.restore(used, snapshot)
-		fresh, log := m.restored(snapshot), renumbered(after, before[0].Index+commands)
+		fresh, log := m.restored(snapshot), renumbered(after, before[size-1].Index+1)
 		want, err := m.tryApply(fresh, log)
 		if err != nil {
 			return "", nil
