@@ -26,7 +26,8 @@ import (
 // Choose commands whose order affects both the state and the results. A check fails if the FSM
 // panics or returns a [raft.Halt], except at a command that the suite repeats as a client's retry.
 // If your service never repeats a command, and a repetition fails the test or ends the process, turn
-// them off with a [RareDeviation] for SnapshotAndRestore and RestoreReplacesAll.
+// them off with a [RareDeviation] for SnapshotAndRestore and RestoreReplacesAll. Those two checks
+// then look for less, and only log what they find, so read their output with go test -v.
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
 // virtual time, from 2000 to 2150. They use newFSM and its FSMs inside a [testing/synctest] bubble. If
@@ -44,6 +45,7 @@ import (
 // host's name or the environment, or on state that neither the results nor the compared state show.
 // A Snapshot or Restore that drops what has expired by the clock passes too, and so may one that fails
 // only in rare states. A slow FSM gets fewer snapshots, so a rare command may reveal no shallow copy.
+// FSMs that differ at a repeated command even without a snapshot pass as well.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)

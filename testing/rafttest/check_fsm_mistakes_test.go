@@ -81,6 +81,9 @@ func (f *auction) Apply(e *raft.Log) any {
 		f.state.Items[name] = &auctionItem{Deadline: deadline}
 	case verb == "end":
 		delete(f.state.Items, name)
+	case verb == "reset":
+		clear(f.state.Items)
+		f.count = 0
 	case item != nil && (f.habit != "reads the clock" || time.Now().Year() < item.Deadline):
 		item.Bids++
 	}
@@ -191,17 +194,37 @@ func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 	testFaults(t, faults)
 }
 
-// Each history begins with 100 commands that change nothing.
+// Each history begins with 100 commands that overwrite what Restore has left.
 func TestCheckFSMFindsLeftoversAfterALongSetUp(t *testing.T) {
 	lengths := map[*rand.Rand]int{}
 	command := func(rng *rand.Rand) []byte {
 		if lengths[rng]++; lengths[rng] <= 100 {
-			return []byte("end item 2020 same")
+			return fmt.Appendf(nil, "reset item 2020 %x", rng.Uint64())
 		}
 		return auctionCommand(0)(rng)
 	}
 	testFaults(t, []fault{{
 		suite: auctionSuiteOf(t, "keeps its count", command),
+		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+	}})
+}
+
+// limitedStack reports whether it has reached its quota. Restore does not correct its count.
+type limitedStack struct {
+	stack
+	count int
+}
+
+func (f *limitedStack) Apply(e *raft.Log) any {
+	f.Items = append(f.Items, e.Data...)
+	f.count++
+	return f.count >= 1000
+}
+
+func TestCheckFSMFindsLeftoversThatBuildUpOverSeveralRestores(t *testing.T) {
+	newFSM := func() raft.FSM { return new(limitedStack) }
+	testFaults(t, []fault{{
+		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
 		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
 	}})
 }

@@ -141,13 +141,12 @@ func (m *fsmProbe) checkRestoreReplaces() {
 	if m.deviations["RestoreReplacesAll"].rare {
 		return
 	}
-	snapshots := [][]byte{m.snapshot(empty), m.snapshot(some)}
 	m.reportIfRepeatable(func() string {
 		// The commands that Restore has undone are the most likely to meet what it has left. But an FSM
 		// may refuse to see a command twice.
-		diff, err := m.leftoversApart(snapshots, 2)
+		diff, err := m.leftoversApart(2)
 		if err != nil {
-			diff, err = m.leftoversApart(snapshots, 100)
+			diff, err = m.leftoversApart(100)
 		}
 		if err != nil {
 			diff = err.Error()
@@ -160,20 +159,26 @@ func (m *fsmProbe) checkRestoreReplaces() {
 	})
 }
 
-// leftoversApart restores the snapshots in turn into an FSM that has applied the logs of seed 2 and
-// up, and into new ones. It describes how those then differ at the logs of the given seed and up, or
-// returns "". An error means that the used FSM has panicked or halted.
-func (m *fsmProbe) leftoversApart(snapshots [][]byte, seed uint64) (string, error) {
+// leftoversApart works in rounds. In each, one FSM applies a further log, from seed 2 up. Then it and
+// a new FSM restore a snapshot of the start of a log, from the given seed up, and apply the rest. It
+// describes how they then differ, or returns "". An error means that the used FSM has panicked or halted.
+func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
 	// Each round has logs of its own, because a command may need the earlier ones of its log. The last
-	// ones are long, because a workload may begin with a set-up.
-	sizes := append(slices.Repeat([]int{40}, 10), 300)
+	// ones are long, because a workload may begin with a set-up, which also overwrites leftovers.
+	type round struct{ size, saved int }
+	short, long := []round{{40, 0}, {60, 20}}, []round{{300, 0}, {300, 150}}
 	used := m.newFSM()
-	for i, size := range sizes {
-		before, after := m.log(2+uint64(i), size), m.log(seed+uint64(i), size)
+	for i, r := range append(slices.Repeat(short, 5), long...) {
+		before := m.log(2+uint64(i), r.size)
+		after := renumbered(m.log(seed+uint64(i), r.size), before[r.size-1].Index+1)
+		snapshot, ok := trySnapshot(m.applied(after[:r.saved]))
+		if !ok {
+			m.abandonFSMs()
+			return "", nil
+		}
 		m.apply(used, before)
-		snapshot := snapshots[i%len(snapshots)]
 		m.restore(used, snapshot)
-		fresh, log := m.restored(snapshot), renumbered(after, before[size-1].Index+1)
+		fresh, log := m.restored(snapshot), after[r.saved:]
 		want, err := m.tryApply(fresh, log)
 		if err != nil {
 			return "", nil
