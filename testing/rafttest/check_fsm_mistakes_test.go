@@ -229,6 +229,34 @@ func TestCheckFSMFindsLeftoversThatBuildUpOverSeveralRestores(t *testing.T) {
 	}})
 }
 
+// cachingSet remembers which keys it lacks, even after a Restore that brings them.
+type cachingSet struct {
+	stack
+	absent map[string]bool
+}
+
+func (f *cachingSet) Apply(e *raft.Log) any {
+	verb, key, _ := strings.Cut(string(e.Data), " ")
+	if verb == "add" {
+		f.Items = append(f.Items, key...)
+		delete(f.absent, key)
+	} else if !bytes.Contains(f.Items, []byte(key)) {
+		f.absent[key] = true
+	}
+	return f.absent[key]
+}
+
+func TestCheckFSMFindsLeftoversThatLackWhatASnapshotBrings(t *testing.T) {
+	newFSM := func() raft.FSM { return &cachingSet{absent: map[string]bool{}} }
+	command := func(rng *rand.Rand) []byte {
+		return fmt.Appendf(nil, "%s <%d>", []string{"add", "has"}[rng.IntN(2)], rng.IntN(100))
+	}
+	testFaults(t, []fault{{
+		suite: fsmSuite(t, newFSM, command, &checkOptions{}),
+		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+	}})
+}
+
 // Only the 300th command of a history reads the clock, and the next one erases its effect.
 func TestCheckFSMFindsALateCommandThatReadsTheClock(t *testing.T) {
 	lengths := map[*rand.Rand]int{}

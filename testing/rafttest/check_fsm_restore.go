@@ -159,19 +159,30 @@ func (m *fsmProbe) checkRestoreReplaces() {
 	})
 }
 
-// leftoversApart works in rounds. In each, one FSM applies a further log, from seed 2 up. Then it and
-// a new FSM restore a snapshot of the start of a log, from the given seed up, and apply the rest. It
-// describes how they then differ, or returns "". An error means that the used FSM has panicked or halted.
+// restoreRound describes a snapshot that a used FSM restores, and the log that follows it.
+type restoreRound struct {
+	size   int // of the log
+	saved  int // how many commands of that log the snapshot has
+	unseen int // how many commands it has that the FSM has never applied, as on a lagging follower
+}
+
+// The last rounds are long, because a workload may begin with a set-up, which also overwrites leftovers.
+var restoreRounds = slices.Concat(
+	slices.Repeat([]restoreRound{{size: 40, unseen: 50}, {size: 40}, {size: 60, saved: 20}}, 5),
+	[]restoreRound{{size: 300}, {size: 300, saved: 150}},
+)
+
+// leftoversApart plays the rounds. In each, one FSM applies a further log, from seed 2 up. Then it and
+// a new FSM restore a snapshot, and apply the rest of a log from the given seed up. It describes how
+// they then differ, or returns "". An error means that the used FSM has panicked or halted.
 func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
-	// Each round has logs of its own, because a command may need the earlier ones of its log. The last
-	// ones are long, because a workload may begin with a set-up, which also overwrites leftovers.
-	type round struct{ size, saved int }
-	short, long := []round{{40, 0}, {60, 20}}, []round{{300, 0}, {300, 150}}
 	used := m.newFSM()
-	for i, r := range append(slices.Repeat(short, 5), long...) {
+	for i, r := range restoreRounds {
+		// Each round has logs of its own, because a command may need the earlier ones of its log.
 		before := m.log(2+uint64(i), r.size)
 		after := renumbered(m.log(seed+uint64(i), r.size), before[r.size-1].Index+1)
-		snapshot, ok := trySnapshot(m.applied(after[:r.saved]))
+		source := m.applied(slices.Concat(m.log(1, r.unseen), after[:r.saved]))
+		snapshot, ok := trySnapshot(source)
 		if !ok {
 			m.abandonFSMs()
 			return "", nil
