@@ -229,6 +229,40 @@ func TestCheckFSMFindsLeftoversThatBuildUpOverSeveralRestores(t *testing.T) {
 	}})
 }
 
+// fussyStack is a limitedStack that refuses one thing while it has 20 items.
+type fussyStack struct {
+	limitedStack
+	refuses string
+}
+
+func (f *fussyStack) Apply(e *raft.Log) any {
+	if f.refuses == "a first command" && len(f.Items) == 20 && f.count == 0 {
+		panic("not now")
+	}
+	return f.limitedStack.Apply(e)
+}
+
+func (f *fussyStack) Snapshot() (raft.FSMSnapshot, error) {
+	if f.refuses == "a snapshot" && len(f.Items) == 20 {
+		return nil, errors.New("not now")
+	}
+	return f.limitedStack.Snapshot()
+}
+
+func TestCheckFSMFindsLeftoversAfterARoundThatFails(t *testing.T) {
+	command := func(rng *rand.Rand) []byte { return []byte{byte(rng.Uint32())} }
+	var faults []fault
+	for _, refuses := range []string{"a snapshot", "a first command"} {
+		newFSM := func() raft.FSM { return &fussyStack{refuses: refuses} }
+		faults = append(faults, fault{
+			name:  "the FSM refuses " + refuses,
+			suite: fsmSuite(t, newFSM, command, &checkOptions{}),
+			found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+		})
+	}
+	testFaults(t, faults)
+}
+
 // cachingSet remembers which keys it lacks, even after a Restore that brings them.
 type cachingSet struct {
 	stack

@@ -166,6 +166,7 @@ type restoreRound struct {
 	unseen int // how many commands it has that the FSM has never applied, as on a lagging follower
 }
 
+// restoreRounds are the snapshots with which the check looks for what Restore leaves of an old state.
 // The last rounds are long, because a workload may begin with a set-up, which also overwrites leftovers.
 var restoreRounds = slices.Concat(
 	slices.Repeat([]restoreRound{{size: 40, unseen: 50}, {size: 40}, {size: 60, saved: 20}}, 5),
@@ -174,10 +175,12 @@ var restoreRounds = slices.Concat(
 
 // leftoversApart plays the rounds. In each, one FSM applies a further log, from seed 2 up. Then it and
 // a new FSM restore a snapshot, and apply the rest of a log from the given seed up. It describes how
-// they then differ, or returns "". An error means that the used FSM has panicked or halted.
+// they then differ, or returns "". An error means that the used FSM has panicked or halted. If another
+// FSM fails, the round has nothing to compare, and the next one starts with new FSMs.
 func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
 	used := m.newFSM()
 	for i, r := range restoreRounds {
+		open := len(m.made)
 		// Each round has logs of its own, because a command may need the earlier ones of its log.
 		before := m.log(2+uint64(i), r.size)
 		after := renumbered(m.log(seed+uint64(i), r.size), before[r.size-1].Index+1)
@@ -185,14 +188,16 @@ func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
 		snapshot, ok := trySnapshot(source)
 		if !ok {
 			m.abandonFSMs()
-			return "", nil
+			used = m.newFSM()
+			continue
 		}
 		m.apply(used, before)
 		m.restore(used, snapshot)
 		fresh, log := m.restored(snapshot), after[r.saved:]
 		want, err := m.tryApply(fresh, log)
 		if err != nil {
-			return "", nil
+			used = m.newFSM()
+			continue
 		}
 		got, err := m.tryApply(used, log)
 		if err != nil {
@@ -201,6 +206,7 @@ func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
 		if diff := cmp.Or(resultsApart(log, got, want), m.statesApart(used, fresh)); diff != "" {
 			return diff, nil
 		}
+		m.closeFSMsAfter(open)
 	}
 	return "", nil
 }
