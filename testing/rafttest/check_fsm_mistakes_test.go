@@ -229,21 +229,26 @@ func TestCheckFSMFindsLeftoversThatBuildUpOverSeveralRestores(t *testing.T) {
 	}})
 }
 
-// fussyStack is a limitedStack that refuses one thing while it has 20 items.
+// fussyStack is a limitedStack that refuses a command or a snapshot at one moment.
 type fussyStack struct {
 	limitedStack
-	refuses string
+	refuses        string
+	items, applied int // the moment
+}
+
+func (f *fussyStack) refusesNow(what string) bool {
+	return f.refuses == what && len(f.Items) == f.items && f.count == f.applied
 }
 
 func (f *fussyStack) Apply(e *raft.Log) any {
-	if f.refuses == "a first command" && len(f.Items) == 20 && f.count == 0 {
+	if f.refusesNow("a command") {
 		panic("not now")
 	}
 	return f.limitedStack.Apply(e)
 }
 
 func (f *fussyStack) Snapshot() (raft.FSMSnapshot, error) {
-	if f.refuses == "a snapshot" && len(f.Items) == 20 {
+	if f.refusesNow("a snapshot") {
 		return nil, errors.New("not now")
 	}
 	return f.limitedStack.Snapshot()
@@ -252,10 +257,15 @@ func (f *fussyStack) Snapshot() (raft.FSMSnapshot, error) {
 func TestCheckFSMFindsLeftoversAfterARoundThatFails(t *testing.T) {
 	command := func(rng *rand.Rand) []byte { return []byte{byte(rng.Uint32())} }
 	var faults []fault
-	for _, refuses := range []string{"a snapshot", "a first command"} {
-		newFSM := func() raft.FSM { return &fussyStack{refuses: refuses} }
+	for name, fussy := range map[string]fussyStack{
+		"no snapshot to restore":          {refuses: "a snapshot", items: 20, applied: 20},
+		"no snapshot to compare":          {refuses: "a snapshot", items: 40, applied: 40},
+		"a new FSM refuses the log":       {refuses: "a command", items: 20, applied: 0},
+		"two histories don't go together": {refuses: "a command", items: 90, applied: 80},
+	} {
+		newFSM := func() raft.FSM { fsm := fussy; return &fsm }
 		faults = append(faults, fault{
-			name:  "the FSM refuses " + refuses,
+			name:  name,
 			suite: fsmSuite(t, newFSM, command, &checkOptions{}),
 			found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
 		})

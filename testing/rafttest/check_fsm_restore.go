@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -173,42 +174,55 @@ var restoreRounds = slices.Concat(
 	[]restoreRound{{size: 300}, {size: 300, saved: 150}},
 )
 
-// leftoversApart plays the rounds. In each, one FSM applies a further log, from seed 2 up. Then it and
-// a new FSM restore a snapshot, and apply the rest of a log from the given seed up. It describes how
-// they then differ, or returns "". An error means that the used FSM has panicked or halted. If another
-// FSM fails, the round has nothing to compare, and the next one starts with new FSMs.
+// errNothingToCompare ends a round in which an FSM declines a snapshot, or refuses a command, for a
+// reason that need not be a leftover. All FSMs are closed then.
+var errNothingToCompare = errors.New("the round has nothing to compare")
+
+// leftoversApart plays the rounds with one FSM, which applies the logs from seed 2 up before it restores,
+// and those from the given seed up afterwards. It returns the first difference or error of a round.
 func (m *fsmProbe) leftoversApart(seed uint64) (string, error) {
 	used := m.newFSM()
 	for i, r := range restoreRounds {
-		open := len(m.made)
 		// Each round has logs of its own, because a command may need the earlier ones of its log.
 		before := m.log(2+uint64(i), r.size)
 		after := renumbered(m.log(seed+uint64(i), r.size), before[r.size-1].Index+1)
-		source := m.applied(slices.Concat(m.log(1, r.unseen), after[:r.saved]))
-		snapshot, ok := trySnapshot(source)
-		if !ok {
-			m.abandonFSMs()
+		open := len(m.made)
+		switch diff, err := m.playRound(r, used, before, after); {
+		case errors.Is(err, errNothingToCompare):
 			used = m.newFSM()
-			continue
+		case diff != "" || err != nil:
+			return diff, err
+		default:
+			m.closeFSMsAfter(open)
 		}
-		m.apply(used, before)
-		m.restore(used, snapshot)
-		fresh, log := m.restored(snapshot), after[r.saved:]
-		want, err := m.tryApply(fresh, log)
-		if err != nil {
-			used = m.newFSM()
-			continue
-		}
-		got, err := m.tryApply(used, log)
-		if err != nil {
-			return "", err
-		}
-		if diff := cmp.Or(resultsApart(log, got, want), m.statesApart(used, fresh)); diff != "" {
-			return diff, nil
-		}
-		m.closeFSMsAfter(open)
 	}
 	return "", nil
+}
+
+// playRound applies before to the used FSM. Then it and a new FSM restore a snapshot, and apply the rest
+// of after. It describes how they then differ, or returns "". An error other than errNothingToCompare
+// means that the used FSM has panicked or halted where the new one has not.
+func (m *fsmProbe) playRound(r restoreRound, used raft.FSM, before, after []*raft.Log) (string, error) {
+	source := m.applied(slices.Concat(m.log(1, r.unseen), after[:r.saved]))
+	snapshot, ok := trySnapshot(source)
+	if !ok {
+		m.abandonFSMs()
+		return "", errNothingToCompare
+	}
+	if _, err := m.tryApply(used, before); err != nil {
+		return "", errNothingToCompare // the log may conflict with that of the previous round
+	}
+	m.restore(used, snapshot)
+	fresh, log := m.restored(snapshot), after[r.saved:]
+	want, err := m.tryApply(fresh, log)
+	if err != nil || m.refusesState(fresh) {
+		return "", errNothingToCompare
+	}
+	got, err := m.tryApply(used, log)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(resultsApart(log, got, want), m.statesApart(used, fresh)), nil
 }
 
 // renumbered returns the commands of a log at the indexes from first on.
