@@ -120,7 +120,7 @@ func hasClusterID(h hostcall.Answer) bool {
 func (r *hostsReport) addOutsiders(outsiders []outsider) {
 	for _, o := range outsiders {
 		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Address == o.address }); i >= 0 {
-			r.Hosts[i].isOutsider = true
+			r.Hosts[i].IsOutsider = true
 		}
 		if o.hasOwnGroups && r.LeftOut == "" {
 			r.LeftOut = fmt.Sprintf("groups of the host at %s were left out, because it runs one under another cluster ID; name that address too if the host is yours", o.address)

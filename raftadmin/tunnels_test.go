@@ -335,7 +335,7 @@ func TestTunnelAtTheConfiguredAddressSparesOtherClusters(t *testing.T) {
 	withTunneledHosts(t, func(o *operator, _ *installation) {
 		o.redirect(map[raft.ServerAddress]raft.ServerAddress{"a:7000": "a:1", "b:7000": "b:1"})
 		r := o.hostsAt("a:7000")
-		if r.group("extra") != nil || r.host("b").isOutsider || !r.host("c").isOutsider || r.checkComplete() == nil {
+		if r.group("extra") != nil || r.host("b").IsOutsider || !r.host("c").IsOutsider || r.checkComplete() == nil {
 			o.Errorf("the report has %d groups, and says of c: %s", len(r.Groups), r.host("c").State)
 		}
 		sent, err := json.Marshal(r)
