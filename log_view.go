@@ -322,7 +322,9 @@ var errLogGap = errors.New("the log does not continue from the snapshot")
 //
 // Entries up to the snapshot are usable only if the entry at the snapshot's index has the
 // snapshot's term; otherwise they may come from a deposed leader (R10). Likewise, later entries
-// count only if they continue the snapshot.
+// count only if they continue the snapshot. That is the rule of [logbase.JointAt], applied while the
+// entries are read. openLog also judges a log that ends at or below the snapshot, since a node must
+// delete that one unless it can append to it.
 func openLog(store LogStore, snap entryID, trans Transport) (*loadedLog, error) {
 	first, err := store.FirstIndex()
 	if err != nil {
@@ -476,4 +478,19 @@ func getLog(logs LogStore, index uint64) (*Log, error) {
 		return nil, fmt.Errorf("failed to get log at index %d: the store returned entry %v", index, idOf(e))
 	}
 	return e, nil
+}
+
+// storedTerm returns the term of a stored entry, or 0 if the store has no such entry.
+func storedTerm(logs LogStore, index uint64) (uint64, error) {
+	if index == 0 {
+		return 0, nil
+	}
+	switch e, err := getLog(logs, index); {
+	case err == nil:
+		return e.Term, nil
+	case isNotFound(err):
+		return 0, nil
+	default:
+		return 0, err
+	}
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/hashicorp/go-hclog"
@@ -122,7 +123,7 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 	own := *conf // copied, because Config.logger may set LogOutput
 	meta, err := search.choose(own.logger(), try)
 	if err != nil {
-		return Configuration{}, search.snaps.explain(err)
+		return Configuration{}, err
 	}
 	h, err := readHistory(meta, search.logs, trans, own.logger())
 	return h.configuration.config, err
@@ -170,11 +171,12 @@ func readLog(logs LogStore, base entryID, logger hclog.Logger, visit func(*Log) 
 	if lastIndex <= base.index {
 		return base, nil
 	}
-	joins, err := joinsBase(logs, base)
-	if err != nil {
+	at, atErr := storedTerm(logs, base.index)
+	next, nextErr := storedTerm(logs, base.index+1)
+	if err := cmp.Or(atErr, nextErr); err != nil {
 		return entryID{}, err
 	}
-	if !joins {
+	if logbase.JointAt(base.entry(), at, next) == logbase.Contradicts {
 		logger.Warn("ignoring log that contradicts the snapshot", "snapshot", base.String(), "last-index", lastIndex)
 		return base, nil
 	}
@@ -187,27 +189,6 @@ func readLog(logs LogStore, base entryID, logger hclog.Logger, visit func(*Log) 
 		return entryID{}, err
 	}
 	return last, nil
-}
-
-// joinsBase reports whether the log continues from base, the snapshot's last entry. The log does
-// not if the server crashed after installing the snapshot and before deleting the old log.
-func joinsBase(logs LogStore, base entryID) (bool, error) {
-	if base.index == 0 {
-		return true, nil
-	}
-	e := new(Log)
-	switch err := logs.GetLog(base.index, e); {
-	case err == nil:
-		return e.Term == base.term, nil
-	case !isNotFound(err):
-		return false, fmt.Errorf("failed to get log at index %d: %w", base.index, err)
-	}
-	// The log is compacted through base, so check the next entry.
-	e, err := getLog(logs, base.index+1)
-	if err != nil {
-		return false, err
-	}
-	return e.Term >= base.term, nil
 }
 
 // bootstrapCall asks a running server without state to bootstrap a new cluster.

@@ -72,11 +72,11 @@ func planRecovery(search *baseSearch, stable StableStore, trans Transport) (Reco
 	logger, term := hclog.NewNullLogger(), search.facts.Term
 	meta, err := search.choose(logger, search.opening(restoreNothing))
 	if err != nil {
-		return RecoveryPlan{}, search.snaps.explain(err)
+		return RecoveryPlan{}, err
 	}
 	h, err := readHistory(meta, search.logs, trans, logger)
 	if err != nil {
-		return RecoveryPlan{}, search.snaps.explain(err)
+		return RecoveryPlan{}, search.snaps.explainGap(err)
 	}
 	record, _, err := keysOf(stable).ReadCluster()
 	if err != nil {
@@ -171,11 +171,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	own := *conf // copied, because Config.logger may set LogOutput
 	logger := own.logger()
 	last, err := replay(fsm, search, logger, recoveryRestorer(conf, fsm, configuration, search.unfinished, logger))
-	if errors.Is(err, errNoUsableSnapshot) && search.durable == nil {
-		return fmt.Errorf("failed to restore any of the available snapshots: %w", search.snaps.explain(err))
-	}
 	if err != nil {
-		return search.snaps.explain(err)
+		return err
 	}
 	hasNoData := storesHaveNoData(conf, search.logs, stable, snaps, last)
 	if last.index == 0 {
@@ -345,7 +342,7 @@ func replay(fsm FSM, search *baseSearch, logger hclog.Logger, restore restoreFun
 	}
 	base := lastEntryOrZero(meta)
 	held := cmp.Or(search.held, base)
-	last, err := readLog(search.logs, base, logger, func(*Log) error { return nil })
+	last, err := search.checkLog(base, logger)
 	if err != nil || held.index > last.index {
 		return held, err
 	}

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -22,6 +21,7 @@ type baseSearch struct {
 	logs       LogStore       // after choose, an empty one in place of an unfinished copy
 	snaps      *watchedSnapshots
 	unfinished *unfinishedSnapshots
+	hasFSM     bool
 	durable    DurableFSM // nil unless the caller has such an FSM
 
 	listed []*SnapshotMeta
@@ -44,6 +44,7 @@ func keepsUnknownState(conf *Config, fsm FSM) bool {
 
 // setFSM tells the search the kind of FSM. fsm is nil if the caller has none.
 func (s *baseSearch) setFSM(conf *Config, fsm FSM) {
+	s.hasFSM = fsm != nil
 	s.durable, _ = fsm.(DurableFSM)
 	switch {
 	case s.durable != nil:
@@ -181,6 +182,12 @@ func (s *baseSearch) choose(logger hclog.Logger, restore func(listed *SnapshotMe
 		if !s.decision.Restores {
 			return listed, nil // use the listed metadata: opening a snapshot may be expensive
 		}
+		// A restore may set a state back, and only a log without a gap brings it forward again.
+		if s.facts.Purpose == logbase.ToRecover && s.hasFSM && s.facts.FSM != logbase.Volatile {
+			if _, err := s.checkLog(lastEntryOf(listed), hclog.NewNullLogger()); err != nil {
+				return nil, err
+			}
+		}
 		opened, err := restore(listed)
 		if err == nil {
 			return opened, nil
@@ -200,8 +207,11 @@ func (s *baseSearch) decide() error {
 		s.facts.Held = held.entry()
 	}
 	s.decision = logbase.Decide(s.facts)
-	if err := cmp.Or(s.logErr, s.refusal()); err != nil {
-		return err
+	if s.logErr != nil {
+		return s.logErr
+	}
+	if r := s.decision.Refusal; r != nil {
+		return s.refusal(r)
 	}
 	if s.decision.DiscardsLog {
 		s.logs = new(InmemStore)
@@ -221,6 +231,12 @@ func (s *baseSearch) decide() error {
 	return nil
 }
 
+// checkLog reads the entries that continue base, and returns the last one, or base if there is none.
+func (s *baseSearch) checkLog(base entryID, logger hclog.Logger) (entryID, error) {
+	last, err := readLog(s.logs, base, logger, func(*Log) error { return nil })
+	return last, s.snaps.explainGap(err)
+}
+
 // opening returns a function for choose that opens a snapshot, and gives it to use.
 func (s *baseSearch) opening(use restoreFunc) func(*SnapshotMeta) (*SnapshotMeta, error) {
 	return func(listed *SnapshotMeta) (*SnapshotMeta, error) { return useSnapshot(s.snaps, listed.ID, use) }
@@ -237,57 +253,4 @@ func (s *baseSearch) straysIn(record logbase.Record) (ids []string) {
 		}
 	}
 	return ids
-}
-
-// --- Refusals
-
-var (
-	// errNoUsableSnapshot reports that the store has snapshots but none can be used. Continuing
-	// without one would lose their data.
-	errNoUsableSnapshot = errors.New("failed to load any existing snapshots")
-
-	// errOnlyCopy means that the log ends before a snapshot that is not usable.
-	errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
-
-	// errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.
-	errCurrentSnapshotRemoved = errors.New("the snapshot store has removed snapshot")
-
-	errMayBeRestored = errors.New("can't be used, but the FSM may have restored all or part of it, so don't delete it: " +
-		"correct the logged cause and try again, or keep a copy of this server's files, and then start or recover the server " +
-		"with an empty FSM and without NoSnapshotRestoreOnStart, each time, until it applies entries again")
-)
-
-// refusal puts the decision's refusal, if any, into words.
-func (s *baseSearch) refusal() error {
-	switch r := s.decision.Refusal; {
-	case r == nil:
-		return nil
-	case r.Reason == logbase.NoneWorks:
-		return fmt.Errorf("%w: %w", errNoUsableSnapshot, s.failure)
-	case r.Reason == logbase.OnlyStray:
-		return fmt.Errorf("snapshot %s %w; %s", r.Snapshot, errOnlyCopy, remedy)
-	case r.Reason == logbase.OnlyCopy:
-		return s.onlyCopy(r)
-	case r.Reason == logbase.BaseRemoved:
-		return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has refused and which lacks entry %v; "+
-			"let the store retain more snapshots, and %s", errCurrentSnapshotRemoved, s.record.BaseID, r.Snapshot, r.End, remedy)
-	case !hasSnapshotID(withDamaged(s.listed, s.unfinished.store), r.Snapshot):
-		return fmt.Errorf("the snapshot store has lost or hidden a snapshot: snapshot %s %w", r.Snapshot, errMayBeRestored)
-	default:
-		return fmt.Errorf("snapshot %s %w", r.Snapshot, errMayBeRestored)
-	}
-}
-
-// onlyCopy words a refusal for the reason OnlyCopy. Unless a file is known to be damaged, the failure
-// goes first: it may be the FSM's, and then nothing is wrong with the snapshot.
-func (s *baseSearch) onlyCopy(r *logbase.Refusal) error {
-	advice := remedy
-	if s.facts.Purpose == logbase.ToRecover {
-		advice = "to recover without that data, remove the snapshot from the snapshot store"
-	}
-	err := fmt.Errorf("snapshot %s %w: the log ends at %d; %s", r.Snapshot, errOnlyCopy, r.End.Index, advice)
-	if s.failure == nil || s.snaps.hasDamagedFile() {
-		return err
-	}
-	return fmt.Errorf("%w: %w; unless you can correct that, %w", errNoUsableSnapshot, s.failure, err)
 }

@@ -24,6 +24,8 @@
 //     acknowledged.
 //  4. An FSM that keeps its state is in doubt from before the restore of a listed stray until that
 //     restore has ended. A start then restores a snapshot, or refuses while the stray may be there.
+//     If a start or a rollback sets the FSM back behind another snapshot, the doubt lasts until
+//     the FSM has made one that replaces it.
 //
 // # Decisions
 //
@@ -34,6 +36,7 @@
 //	dropped      A snapshot that is recorded as dropped is dropped.
 //	renamed      If the stray is known by its last entry, so is another there that is not listed before it.
 //	recovered    With an empty log that other one may be a recovery's, so it is pending.
+//	former terms A trusted one is not the newest if hashicorp/raft has begun its terms again since.
 //
 // A state replacement (R39) then decides which log and which snapshots count:
 //
@@ -58,13 +61,13 @@
 // The FSM restores that snapshot, unless it keeps its state, and this is no recovery. Even then
 // it does so in two cases:
 //
-//	doubt        The record has the FSM in doubt. If the restore sets it back behind the newest
-//	             snapshot, the doubt lasts until the base has reached that snapshot again.
+//	doubt        The record has the FSM in doubt.
 //	spoilt       The store shows a stray whose restore may have stopped halfway. One that is older
 //	             than the chosen snapshot counts only after a failed restore, or in a replacement.
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //
+//	old members  Only that rule passes over a snapshot, so another recovery works ([OldMembers]).
 //	short        A snapshot that works is too short, or the log alone is ([OnlyCopy]).
 //	none works   A snapshot has failed that the log may need, or any in a recovery ([NoneWorks]).
 //	base removed Only a dropped stray is left, and it lacks entries of the log ([BaseRemoved]).

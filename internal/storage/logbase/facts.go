@@ -83,15 +83,35 @@ func (l Log) beginsAfter(e Entry) bool {
 }
 
 // endAfter returns the end of the history that consists of a snapshot that ends at e, and the
-// entries that continue it (R10). A log with a gap after e counts, because the caller fails when it
-// reads that log, and has the better words for it.
+// entries that continue it. A log with a gap after e counts, because the caller fails when it reads
+// that log, and has the better words for it.
 func (l Log) endAfter(e Entry) Entry {
-	if l.Last <= e.Index {
+	if l.Last <= e.Index || JointAt(e, l.termAt(e.Index), l.termAt(e.Index+1)) == Contradicts {
 		return e
 	}
-	hasGap := l.termAt(e.Index) == 0 && l.termAt(e.Index+1) == 0
-	if l.contains(e) || l.beginsAfter(e) || hasGap {
-		return l.end()
+	return l.end()
+}
+
+// Joint says what the entries above a snapshot's index are to that snapshot (R10).
+type Joint uint8
+
+const (
+	Continues   Joint = iota
+	Contradicts       // they are left from a log that the snapshot has replaced
+	HasGap            // the first of them is missing
+)
+
+// JointAt judges a log that goes beyond the index of a snapshot's last entry. at and next are the
+// terms of the log's entries at that index and the next one, or 0 for a missing entry.
+func JointAt(end Entry, at, next uint64) Joint {
+	switch {
+	case at != 0 && at != end.Term:
+		return Contradicts
+	case next == 0:
+		return HasGap
+	case at == 0 && next < end.Term:
+		return Contradicts
+	default:
+		return Continues
 	}
-	return e
 }

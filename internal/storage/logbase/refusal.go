@@ -15,6 +15,7 @@ type Reason uint8
 const (
 	NoneWorks     Reason = iota + 1 // the log may need a snapshot, and all have failed
 	OnlyCopy                        // the snapshot can't be used, and nothing else has its data
+	OldMembers                      // a recovery's snapshot can't be used, and another recovery can replace it
 	BaseRemoved                     // only this dropped stray is left, and it lacks entries of the log
 	OnlyStray                       // this stray is damaged, and the server has nothing else
 	MayBeRestored                   // the FSM may hold a part of this stray, and no snapshot can reset it
@@ -23,6 +24,9 @@ const (
 // refusalOfLogAlone returns why a server can't go on without a snapshot, or nil if it can. None of
 // the candidates that are workable reaches the newest snapshot.
 func (v *view) refusalOfLogAlone(candidates, workable list, newest *Snapshot) *Refusal {
+	if candidates.has(func(s shown) bool { return v.lacksOnlyMembers(s, newest) }) {
+		return &Refusal{Reason: OldMembers, Snapshot: newest.ID}
+	}
 	if len(workable) > 0 {
 		return &Refusal{OnlyCopy, newest.ID, v.Log.endAfter(workable[0].End)}
 	}
@@ -42,6 +46,15 @@ func (v *view) refusalOfLogAlone(candidates, workable list, newest *Snapshot) *R
 		return &Refusal{Reason: MayBeRestored, Snapshot: id}
 	}
 	return nil
+}
+
+// lacksOnlyMembers reports whether a snapshot and the log have all of the newest snapshot, except
+// for the members that a recovery has given it.
+func (v *view) lacksOnlyMembers(s shown, newest *Snapshot) bool {
+	if newest == nil || s.isBroken() || !v.hasOldMembers(s) {
+		return false
+	}
+	return v.Log.hasNoGapAfter(s.End.Index) && v.Log.endAfter(s.End).atLeast(newest.End)
 }
 
 // isMissed reports whether a snapshot has failed that the server can't do without. A start can do

@@ -1,6 +1,10 @@
 package logbase
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/hashicorp/raft/internal/protocol/progress"
+)
 
 // This file matches the record with the snapshots that the store shows.
 
@@ -123,7 +127,32 @@ func (v *view) wasOnItsWay(s shown) bool {
 // isReached reports whether the server may have acknowledged a snapshot. In a state replacement,
 // the log continues the leader's snapshot before the FSM has restored it.
 func (v *view) isReached(s shown) bool {
-	return s.role == trusted || s.role == pending && s.End == v.Replacement.Replacing
+	return s.role == trusted && !v.isFromFormerTerms(s) || s.role == pending && s.End == v.Replacement.Replacing
+}
+
+// isFromFormerTerms reports whether a snapshot only seems newer than one that is listed before it.
+// hashicorp/raft goes on from a snapshot with term 1 if its StableStore is empty, so the next snapshot
+// can have a higher index and a lower term. So has a superseded backup, but the server has left that.
+func (v *view) isFromFormerTerms(old shown) bool {
+	return old.Snapshot != v.base && v.current[:slices.Index(v.current, old)].has(func(s shown) bool {
+		isInverted := s.End.Index > old.End.Index && s.End.Term < old.End.Term
+		mayBeLater := isInverted && s.role == trusted && !progress.SpansRestore(old.End.Index, s.End.Index)
+		return mayBeLater && v.hasGoneOn(old, s)
+	})
+}
+
+// hasGoneOn reports whether the log, the record or the stored term shows that the server has gone on
+// from one snapshot to another with a lower term.
+func (v *view) hasGoneOn(from, to shown) bool {
+	log := v.Log
+	if log.contains(to.End) {
+		return true
+	}
+	if log.contains(from.End) || log.beginsAfter(from.End) {
+		return false
+	}
+	beginsWithLowerTerm := log.beginsAfter(to.End) && log.First() > to.End.Index && log.termAt(log.First()) < from.End.Term
+	return beginsWithLowerTerm || to.Snapshot == v.base || v.Term < from.End.Term
 }
 
 // newestReached returns the newest of the snapshots that the server may have acknowledged, or nil.
