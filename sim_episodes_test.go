@@ -27,7 +27,7 @@ func (s *sim) planEpisode() {
 	if s.plan.mixed {
 		return
 	}
-	episodes := []func(){s.deposeUnnoticed, s.replaceDisk, s.lastingFaults, s.recoverSurvivors, s.mergeLoneServer}
+	episodes := []func(){s.deposeUnnoticed, s.replaceDisk, s.lastingFaults, s.recoverSurvivors, s.mergeLoneServer, s.refuseDuringSnapshot}
 	if i := int(s.seed % 7); i < len(episodes) {
 		s.episode = episodes[i]
 	}

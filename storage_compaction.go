@@ -100,9 +100,10 @@ func (n *node) compactLog() {
 	if last <= trailing {
 		return
 	}
-	// The FSM may have been rolled back to a state before the snapshot. It then needs all entries
-	// after its applied index.
-	to := min(n.log.snapshotEnd.index, n.log.durable, n.appliedIndex(), last-trailing)
+	// A rollback sets the FSM back to a state that may be older than the snapshot. It needs all
+	// entries after that state, also while the applied index is still the former one.
+	needsAfter := min(n.appliedIndex(), n.fsmWork.applying)
+	to := min(n.log.snapshotEnd.index, n.log.durable, needsAfter, last-trailing)
 	if !n.diskSpace.isLow {
 		to = min(to, n.fsm.pin(n.log.lastCompacted.index, to))
 		if n.log.damage == nil {

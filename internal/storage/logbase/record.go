@@ -71,8 +71,8 @@ type Record struct {
 
 	unknownLines []string // those of a later release, which are stored again
 
-	// doubtEndsAt is an entry that the base must reach before the doubt can end. It is set if a
-	// start has restored a snapshot older than one that the next start might use without restoring it.
+	// doubtEndsAt is an entry that the base must reach before the doubt can end. It is set if the
+	// FSM goes back behind a snapshot that the next start might use without restoring it.
 	doubtEndsAt Entry
 }
 
@@ -119,6 +119,9 @@ func (r *Record) Adopt(id string, end Entry) {
 	r.BaseID, r.BaseEnd = id, end
 	r.Forget(id, end)
 }
+
+// DoubtBeyond puts the FSM in doubt until the base is newer than the given entry.
+func (r *Record) DoubtBeyond(e Entry) { r.IsInDoubt, r.doubtEndsAt = true, Entry{e.Index + 1, e.Term} }
 
 // Settle drops the stored strays that are no longer on their way into the FSM. It ends the doubt if
 // none is left. It reports whether the record has changed.

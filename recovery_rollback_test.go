@@ -1,0 +1,137 @@
+package raft
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// This file tests an FSM that is set back to an older snapshot: by a rollback, while its server writes
+// a newer one, or by a recovery.
+
+// keptJournal keeps its state across crashes. It refuses the snapshot "wrong", and stays as it was then.
+type keptJournal struct{ journal }
+
+// Apply skips a command that the FSM has. No test repeats one.
+func (f *keptJournal) Apply(e *Log) any {
+	if slices.Contains(f.cmds, string(e.Data)) {
+		return nil
+	}
+	return f.journal.Apply(e)
+}
+
+func (f *keptJournal) Restore(rc io.ReadCloser) error {
+	data, err := io.ReadAll(rc)
+	if err != nil || string(data) == "wrong" {
+		return fmt.Errorf("refused: %v", err)
+	}
+	return f.journal.Restore(io.NopCloser(strings.NewReader(string(data))))
+}
+
+// rollback is a sole server with the commands a, b and c, whose FSM keeps its state. Its base has only
+// a, and it is writing a snapshot of all three. The FSM has refused a backup, and is about to go back.
+type rollback struct {
+	*stage
+	n   *simNode
+	fsm *keptJournal
+
+	endSnapshot func()
+}
+
+func beginRollback(t *testing.T) rollback {
+	r := rollback{stage: newStage(t), fsm: new(keptJournal)}
+	conf := r.conf
+	r.conf = func(id ServerID) *Config {
+		c := conf(id)
+		c.NoSnapshotRestoreOnStart, c.TrailingLogs = true, 0
+		return c
+	}
+	r.newFSM = func(*simNode) FSM { return r.fsm }
+	r.n = r.perform("cluster 1", "lead n1", "apply n1 a", "run", "snapshot n1", "run", "apply n1 b", "apply n1 c", "run").node("n1")
+	r.n.disk.hasRevocableSinks = true
+
+	r.n.snapshot()
+	r.tickUntil(func() bool { return r.n.task == takeSnapshot{} })
+	node, spawn := r.n.raft, r.n.raft.spawn
+	node.spawn = func(persist func()) {
+		node.spawn = spawn
+		r.endSnapshot = func() { spawn(persist) }
+	}
+	r.perform("run").do([]string{"restore", "n1", "wrong"})
+	r.tickUntil(func() bool { return node.fsmWork.task == restoreTask && node.fsmWork.restore.again })
+	return r
+}
+
+func (r rollback) tickUntil(isMet func() bool) {
+	r.t.Helper()
+	for !isMet() {
+		if !r.tick() {
+			r.t.Fatal("the history could not be set up")
+		}
+	}
+}
+
+func (r rollback) expectAllWrites() {
+	r.t.Helper()
+	if r.n.raft == nil || !slices.Equal(r.fsm.cmds, []string{"a", "b", "c"}) {
+		r.t.Errorf("the server runs: %t, and has %q", r.n.raft != nil, r.fsm.cmds)
+	}
+}
+
+func TestCompactionKeepsWhatARollbackNeeds(t *testing.T) {
+	r := beginRollback(t)
+	base := r.n.disk.snaps[0]
+	r.n.holdFSM = true
+	r.endSnapshot()
+	r.perform("run")
+	r.n.disk.snaps = slices.Insert(r.n.disk.snaps, 0, base) // the FSM had opened it before the store deleted it
+	r.perform("release n1", "run")
+	r.expectAllWrites()
+}
+
+func TestRestartDuringTheReplayOfARollbackLosesNoWrite(t *testing.T) {
+	r := beginRollback(t)
+	r.tickUntil(func() bool { return r.n.raft.fsmWork.task == applyTask })
+	r.n.holdFSM = true
+	r.endSnapshot()
+	r.perform("run", "crash n1", "start n1", "lead n1", "run")
+	r.expectAllWrites()
+}
+
+// The snapshot that was being written does not show that the FSM has synced what it has applied again.
+func TestDoubtAfterARollbackEndsWithTheNextSnapshot(t *testing.T) {
+	r := beginRollback(t)
+	r.perform("run")
+	r.endSnapshot()
+	isInDoubt := func(lines ...string) bool {
+		return optionalSnapshotRecord(r.perform(lines...).node("n1").disk).IsInDoubt
+	}
+	if !isInDoubt("run", "apply n1 d", "run") {
+		t.Error("the doubt has ended with the snapshot from before the rollback")
+	}
+	if isInDoubt("snapshot n1", "run") {
+		t.Error("the doubt outlasts a later snapshot")
+	}
+}
+
+// The next start trusts the FSM to have the newest snapshot's state, and does not open that snapshot.
+func TestFailedRecoveryLeavesAKeptStateAlone(t *testing.T) {
+	for name, compact := range map[string]func(*offline) error{
+		"the log begins too late": func(d *offline) error { return d.DeleteRange(1, 3) },
+		"the log lacks an entry":  func(d *offline) error { return d.DeleteRange(4, 4) },
+	} {
+		d, conf, fsm := newOffline(), testConfig(), &linesFSM{lines: strings.Fields("w x y z")}
+		conf.NoSnapshotRestoreOnStart = true
+		d.write(t, 1, 1, "(a b)", "w", "x", "y", "z")
+		d.snapshot(t, 2, 1, "a b", 1, "w")
+		d.snapshot(t, 4, 1, "a b", 1, "w", "x", "y")
+		d.damage(t, "1-4-")
+		must(t, compact(d))
+		err := RecoverCluster(conf, fsm, d, d, d.snaps(t), addrTransport{}, configOf("a"))
+		if !isNotFound(err) || !strings.Contains(err.Error(), "is damaged") || len(fsm.lines) != 4 {
+			t.Errorf("%s: the FSM has %q after the error: %v", name, fsm.lines, err)
+		}
+	}
+}
