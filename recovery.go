@@ -126,7 +126,8 @@ func planRecovery(search *baseSearch, stable StableStore, trans Transport) (Reco
 // fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
 // however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
 // and has no log left to apply. The same holds for a [DurableFSM], which gets only the entries that
-// it lacks, and keeps any state beyond the log.
+// it lacks, and keeps any state beyond the log. RecoverCluster restores a snapshot into such an FSM
+// only if the log after that snapshot is complete. If it is interrupted, repeat it before a start.
 //
 // fsm may be nil if this server is the only member of the new configuration. RecoverCluster then
 // appends that configuration to the log and keeps everything else, so it needs no state machine.
