@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/hashicorp/go-hclog"
@@ -171,11 +170,11 @@ func readLog(logs LogStore, base entryID, logger hclog.Logger, visit func(*Log) 
 	if lastIndex <= base.index {
 		return base, nil
 	}
-	at, atErr := storedTerm(logs, base.index)
-	next, nextErr := storedTerm(logs, base.index+1)
-	if err := cmp.Or(atErr, nextErr); err != nil {
+	at, err := storedTerm(logs, base.index)
+	if err != nil {
 		return entryID{}, err
 	}
+	next, _ := storedTerm(logs, base.index+1) // if that entry counts, it is read again below
 	if logbase.JointAt(base.entry(), at, next) == logbase.Contradicts {
 		logger.Warn("ignoring log that contradicts the snapshot", "snapshot", base.String(), "last-index", lastIndex)
 		return base, nil

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -82,12 +83,9 @@ func (r rollback) expectAllWrites() {
 
 func TestCompactionKeepsWhatARollbackNeeds(t *testing.T) {
 	r := beginRollback(t)
-	base := r.n.disk.snaps[0]
 	r.n.holdFSM = true
 	r.endSnapshot()
-	r.perform("run")
-	r.n.disk.snaps = slices.Insert(r.n.disk.snaps, 0, base) // the FSM had opened it before the store deleted it
-	r.perform("release n1", "run")
+	r.perform("run", "release n1", "run")
 	r.expectAllWrites()
 }
 
@@ -114,6 +112,29 @@ func TestDoubtAfterARollbackEndsWithTheNextSnapshot(t *testing.T) {
 	if isInDoubt("snapshot n1", "run") {
 		t.Error("the doubt outlasts a later snapshot")
 	}
+}
+
+// A backup that the FSM may yet refuse must not take the place of the snapshot to go back to.
+func TestSnapshotOnTrialIsNotCountedAsRetained(t *testing.T) {
+	d := newOffline()
+	snaps := d.snaps(t) // it retains two
+	create := func(index uint64) SnapshotSink {
+		sink, err := createSnapshot(snaps, entryID{index, 1}, configEntry{1, configOf("a")}, addrTransport{})
+		must(t, err)
+		return sink
+	}
+	expectListed := func(want ...uint64) {
+		t.Helper()
+		listed, err := snaps.List()
+		if !slices.EqualFunc(listed, want, func(meta *SnapshotMeta, index uint64) bool { return meta.Index == index }) {
+			t.Errorf("the store lists %d snapshots (%v), want those at %d", len(listed), err, want)
+		}
+	}
+	base, own, backup := create(1), create(2), create(9)
+	must(t, errors.Join(base.Close(), closeRevocably(backup), own.Close()))
+	expectListed(9, 2, 1)
+	must(t, backup.(revocableSink).keepOrRevoke(true))
+	expectListed(9, 2)
 }
 
 // The next start trusts the FSM to have the newest snapshot's state, and does not open that snapshot.

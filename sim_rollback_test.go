@@ -1,9 +1,6 @@
 package raft
 
-import (
-	"strings"
-	"time"
-)
+import "time"
 
 // This file has the simulator's episode in which an FSM goes back to the log's base while its server
 // is still writing a newer snapshot.
@@ -43,8 +40,7 @@ func (s *sim) refuseDuringSnapshot() {
 		sv.node.release()
 		s.runFor(s.around(4 * s.plan.apply))
 	}
-	// The new snapshot may have displaced the base before the FSM opened it. That costs a restart.
-	if r.failure != nil && !strings.Contains(r.failure.Error(), "no such snapshot") {
+	if r.failure != nil {
 		breakf("%s stops after a rollback: %v", sv.id, r.failure)
 	}
 	if s.rng.IntN(2) == 0 {

@@ -21,8 +21,8 @@ var (
 	// errOnlyCopy means that the log ends before a snapshot that is not usable.
 	errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
 
-	errOldMembers = errors.New("can't be used, and the snapshot before it has the members from before a recovery; " +
-		"repeat that recovery, unless the other servers have a leader, who can then add this one again empty")
+	errOldMembers = errors.New("can't be used, and the snapshot before it has the members from before a recovery: " +
+		"repeat that recovery; if the other servers already have a leader, you can instead add this one again empty")
 
 	errMayBeRestored = errors.New("can't be used, but the FSM may have restored all or part of it, so don't delete it: " +
 		"correct the logged cause and try again, or keep a copy of this server's files, and then start or recover the server " +
@@ -77,7 +77,7 @@ func (s *baseSearch) oldMembers(r *logbase.Refusal) error {
 	if s.failure == nil {
 		return s.snaps.withCause(err)
 	}
-	return fmt.Errorf("%w; unless you can correct that, %w", s.noneWorks(), err)
+	return followedBy(s.noneWorks(), err)
 }
 
 func (s *baseSearch) mayBeRestored(r *logbase.Refusal) error {

@@ -60,6 +60,7 @@ var decisions = []row{
 	{"former terms", "not without a sign", "", "backup 7@1, own 5@2", "", "", "restore own"},
 	{"former terms", "not at one index", "", "backup 7@1, own 7@2", "8@2", "term=0", "restore own"},
 	{"former terms", "not if the store sorts by term", "", "old 12@2, new 22@1", "", "term=0", "restore old"},
+	{"former terms", "nor if such a store has lost the metadata", "", "new 22@1, old 12@2 damaged", "13-22@1", "included", "refuse short old 22@1"},
 
 	{"copy", "the leader's log is being copied", "base own 9@3", "own 9@3", "6-8@2", "replacing copy=9", "restore own, no log"},
 	{"copy", "beside a dropped stray", "base own 9@3, x, refused x", "x 12@3, own 9@3", "6-8@2", "replacing copy=9", "restore own, no log"},

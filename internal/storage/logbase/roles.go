@@ -132,9 +132,13 @@ func (v *view) isReached(s shown) bool {
 
 // isFromFormerTerms reports whether a snapshot only seems newer than one that is listed before it.
 // hashicorp/raft goes on from a snapshot with term 1 if its StableStore is empty, so the next snapshot
-// can have a higher index and a lower term. So has a superseded backup, but the server has left that.
+// can have a higher index and a lower term. A superseded backup looks the same, except that the
+// server has not gone on from it, and that this library's Restore leaves a gap below it.
 func (v *view) isFromFormerTerms(old shown) bool {
-	return old.Snapshot != v.base && v.current[:slices.Index(v.current, old)].has(func(s shown) bool {
+	if old.Snapshot == v.base || old.IsDamaged && v.IsIncludedStore { // an included store sorts by term
+		return false
+	}
+	return v.current[:slices.Index(v.current, old)].has(func(s shown) bool {
 		isInverted := s.End.Index > old.End.Index && s.End.Term < old.End.Term
 		mayBeLater := isInverted && s.role == trusted && !progress.SpansRestore(old.End.Index, s.End.Index)
 		return mayBeLater && v.hasGoneOn(old, s)

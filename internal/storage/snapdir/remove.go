@@ -18,8 +18,8 @@ import (
 // ID of a snapshot that has just been finished and is about to be opened. Reap never removes that
 // snapshot, even if it does not sort as the newest. That can happen because snapshots from a
 // history that the cluster has abandoned may have higher terms or indexes. A snapshot that is
-// damaged, or flagged as unfinished, does not count as retained. Only as many damaged ones stay,
-// because damage that returns would otherwise fill the disk.
+// damaged, flagged as unfinished or still on trial does not count as retained. Only as many damaged
+// ones stay, because damage that returns would otherwise fill the disk.
 func (s *Store) Reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -38,7 +38,8 @@ func (s *Store) Reap(keep string) error {
 				errs = append(errs, s.hide(meta.ID))
 			}
 		case retained < s.retain:
-			if isFlagged, err := s.IsFlagged(meta.ID); !isFlagged && err == nil {
+			_, isOnTrial := s.onTrial.Load(meta.ID)
+			if isFlagged, err := s.IsFlagged(meta.ID); !isFlagged && !isOnTrial && err == nil {
 				retained++
 			}
 		}

@@ -76,7 +76,9 @@ func (s *Sink) Hurry() {
 // may still prove unusable; see EndTrial.
 func (s *Sink) Finish() error {
 	defer s.setLive(false)
+	s.store.onTrial.Store(s.meta.ID, true)
 	if err := s.finish(); err != nil {
+		s.store.onTrial.Delete(s.meta.ID)
 		if s.store.failing.Failed(s.store.logger.Error, "failed to finalize snapshot", "id", s.meta.ID, "error", err) {
 			s.store.logger.Error("failed to finish snapshot", "id", s.meta.ID, "error", err)
 		}
@@ -99,8 +101,10 @@ func (s *Sink) Cancel() error {
 func (s *Sink) EndTrial(good bool) error {
 	defer s.store.refillReserve()
 	if !good {
+		defer s.store.onTrial.Delete(s.meta.ID)
 		return s.store.Remove(s.meta.ID)
 	}
+	s.store.onTrial.Delete(s.meta.ID)
 	_ = s.store.Reap(s.meta.ID) // Reap logs its own failures, which do not affect this snapshot
 	return nil
 }

@@ -78,6 +78,7 @@ type Store struct {
 	onFailedRead atomic.Pointer[func()] // see WatchReads
 	unlisted     sync.Map               // the names that were passed to noteUnlisted
 	damaged      sync.Map               // the error for each ID of a snapshot that is known to be damaged
+	onTrial      sync.Map               // the IDs of the snapshots between Finish and EndTrial
 	sizes        sync.Map               // the last known size for each ID of a snapshot; see SizeOf
 
 	pruned atomic.Pointer[pruning] // the last attempt of RemoveOlderThan, or nil
