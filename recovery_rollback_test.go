@@ -83,6 +83,7 @@ func (r rollback) expectAllWrites() {
 
 func TestCompactionKeepsWhatARollbackNeeds(t *testing.T) {
 	r := beginRollback(t)
+	r.n.raft.log.trimTo(0) // as if the entries were too many for the cache
 	r.n.holdFSM = true
 	r.endSnapshot()
 	r.perform("run", "release n1", "run")

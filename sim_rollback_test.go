@@ -28,7 +28,8 @@ func (s *sim) refuseDuringSnapshot() {
 		return
 	}
 	s.count("rollback during a snapshot")
-	s.separate(sv) // or the leader's next snapshot would hide a fault
+	r.log.trimTo(0) // as if the entries were too many for the cache
+	s.separate(sv)  // or the leader's next snapshot would hide a fault
 	defer s.separate()
 	if s.rng.IntN(2) == 0 { // the snapshot ends during the replay
 		s.runUntil(time.Second, func() bool { return r.fsmWork.task == applyTask })
