@@ -20,12 +20,8 @@ func logEntry(index, term uint64) *raft.Log {
 		Type:       raft.LogType(index % 6),
 		Data:       fmt.Appendf(nil, "%d@%d %s", index, term, strings.Repeat("x", int((index+term)%100))),
 		Extensions: fmt.Appendf(nil, "%d", index^term),
-		AppendedAt: timeOfEntry(index),
+		AppendedAt: time.Unix(1_700_000_000+int64(index%100_000), 123_456_789).UTC(),
 	}
-}
-
-func timeOfEntry(index uint64) time.Time {
-	return time.Unix(1_700_000_000+int64(index%100_000), 123_456_789).UTC()
 }
 
 func logEntries(first, last, term uint64) []*raft.Log {

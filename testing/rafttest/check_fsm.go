@@ -23,29 +23,40 @@ import (
 // checks of the state that a killed process leaves on disk.
 //
 // command returns one command of a random workload, and must take all its randomness from rng.
-// Choose commands whose order affects both the state and the results. A check fails if the FSM
-// panics or returns a [raft.Halt], except at a command that the suite repeats as a client's retry.
-// If your service never repeats a command, and a repetition fails the test or ends the process, turn
-// them off with a [RareDeviation] for SnapshotAndRestore and RestoreReplacesAll. Those two checks
-// then look for less, and only log what they find, so read their output with go test -v.
+// Choose commands whose order affects both the state and the results. The suite repeats no command.
+// If your clients retry, let the workload repeat commands, for instance by drawing them from a few
+// hundred. Only then can a check find request IDs or tickets that a snapshot leaves out.
 //
-// Two checks detect an FSM that reads the clock, by applying the same commands at other dates in
-// virtual time, from 2000 to 2150. They use newFSM and its FSMs inside a [testing/synctest] bubble. If
-// that upsets something that all FSMs share, such as a rate limit, or a pool that then ends the process
-// with "synctest channel from outside bubble", pass [FSMState]. If it persists, turn the dates in the
-// future off with a RareDeviation for Clock.
+// The checks ask whether the same log gives the same outcome: in another FSM, at another date, after
+// Restore into a new or a used FSM, and while a snapshot is open, for which Apply may wait. A check
+// also fails if the FSM panics or returns a [raft.Halt]. At most eight FSMs are open at once, and
+// none gets more than 900 commands, except in the checks that kill it.
+//
+// Two checks detect an FSM that reads the clock. They call newFSM inside a [testing/synctest]
+// bubble, and apply the same commands in 2000 and 2001. The check Clock also compares the results at
+// a date about a year from now. A [RareDeviation] for Clock turns that date off. Pass one if a
+// result rightly hides what has expired, or if the FSMs share something that remembers the date,
+// such as a rate limit.
 //
 // Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
 // text. States are compared by the bytes of their snapshots, so a snapshot that omits a field, a
 // common mistake, can pass. To catch that, or if the FSM can encode one state in several ways, pass
 // [FSMState]. [Simulate] needs a Query and Read for it.
 //
-// No check finds a mistake that command does not exercise, such as a panic at a malformed command.
-// Nor does any find a dependence on what all FSMs of one process share, such as the time zone, the
-// host's name or the environment, or on state that neither the results nor the compared state show.
-// A Snapshot or Restore that drops what has expired by the clock passes too, and so may one that fails
-// only in rare states. A slow FSM gets fewer snapshots, so a rare command may reveal no shallow copy.
-// FSMs that differ at a repeated command even without a snapshot pass as well.
+// A [Deviation] for Clock, SnapshotAndRestore, RestoreReplacesAll, SnapshotIsOfItsMoment or
+// PersistEndsItsSink may pass, as a RareDeviation may. With a deviation for Determinism,
+// SnapshotAndRestore, RestoreReplacesAll, SnapshotChangesNothing or ApplyBatch, the suite looks
+// less closely for shared memory, lost commands and what Restore leaves behind.
+//
+// The suite would rather miss a mistake than blame a right FSM. It can miss:
+//   - what command does not exercise, or only rarely if the FSM is slow;
+//   - a dependence on what all FSMs of one process share, such as the time zone or the environment;
+//   - a deadline that is compared with the clock, if no result changes within the next year;
+//   - a Snapshot that fails in rare states, or that keeps something of an earlier snapshot;
+//   - commands that are lost only during Persist, and what Restore leaves behind if it takes many
+//     restores to show;
+//   - without FSMState, lost commands that no result shows, and shared memory if an open snapshot
+//     changes the bytes of later ones, as it does in a bbolt file.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -106,6 +117,15 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 	return all
 }
 
+// relaxed marks a check that some release has failed for a right FSM. The test of such an FSM has a
+// Deviation for it, and must stay green although the check passes.
+func relaxed(run func(*fsmProbe)) func(*fsmProbe) {
+	return func(m *fsmProbe) {
+		m.tolerate()
+		run(m)
+	}
+}
+
 var fsmChecks = []check[*fsmProbe]{
 	{
 		"Commands",
@@ -123,25 +143,25 @@ var fsmChecks = []check[*fsmProbe]{
 		"Clock",
 		"the same commands lead to the same results and the same state whenever they are applied",
 		"a server that was late, or was restarted, differs from the others for ever",
-		(*fsmProbe).checkClock,
+		relaxed((*fsmProbe).checkClock),
 	},
 	{
 		"SnapshotAndRestore",
-		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on, also for a repeated command",
+		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on",
 		"a server that was restarted or got a snapshot differs from the others for ever",
-		(*fsmProbe).checkRestore,
+		relaxed((*fsmProbe).checkRestore),
 	},
 	{
 		"RestoreReplacesAll",
 		"Restore replaces the whole previous state, and all that is derived from it",
 		"a follower that installed a snapshot keeps data that the other servers have deleted",
-		(*fsmProbe).checkRestoreReplaces,
+		relaxed((*fsmProbe).checkRestoreReplaces),
 	},
 	{
 		"SnapshotIsOfItsMoment",
 		"Persist writes the state as of the call of Snapshot, and commands before or during Persist have their usual effect",
 		"a snapshot contains commands that the log replays afterwards, so they are applied twice, or a server loses commands",
-		(*fsmProbe).checkMoment,
+		relaxed((*fsmProbe).checkMoment),
 	},
 	{
 		"SnapshotChangesNothing",
@@ -162,7 +182,7 @@ var fsmChecks = []check[*fsmProbe]{
 		"PersistEndsItsSink",
 		"Persist closes the sink after writing everything, or cancels the sink and returns the error; it never closes the sink after a failed Write",
 		"a partial snapshot counts as complete and the log is compacted, so the state is lost",
-		(*fsmProbe).checkPersist,
+		relaxed((*fsmProbe).checkPersist),
 	},
 	{
 		"RestoreReadsAndCloses",
@@ -207,30 +227,29 @@ var configurationChecks = []check[*fsmProbe]{
 }
 
 func (m *fsmProbe) checkPersist() {
-	fsm := m.newFSM()
-	m.apply(fsm, m.log(1, 300))
+	fsm := m.applied(m.log(1, 300))
 	whole := &memorySink{room: -1}
 	handle := m.handle(fsm)
 	if err := handle.Persist(whole); err != nil || !whole.closed || whole.cancelled {
 		m.errorf("Persist returns error %v and leaves the sink closed: %v, cancelled: %v; want no error and a closed sink", err, whole.closed, whole.cancelled)
 	}
 	handle.Release()
-	for _, room := range []int{0, whole.Len() / 2, whole.Len() - 1} {
-		if room < 0 || room >= whole.Len() {
+	size := len(whole.written)
+	for _, room := range []int{0, size / 2, size - 1} {
+		if room < 0 || room >= size {
 			continue
 		}
 		sink := &memorySink{room: room}
 		handle := m.handle(fsm)
 		if err := handle.Persist(sink); err == nil || sink.closed {
-			m.errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v; want an error and a cancelled sink", room, whole.Len(), err, sink.closed)
+			m.errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v; want an error and a cancelled sink", room, size, err, sink.closed)
 		}
 		handle.Release()
 	}
 }
 
 func (m *fsmProbe) checkReaders() {
-	original := m.newFSM()
-	m.apply(original, m.log(1, 300))
+	original := m.applied(m.log(1, 300))
 	snapshot := m.snapshot(original)
 	for _, tt := range []struct {
 		pieces string
@@ -252,8 +271,7 @@ func (m *fsmProbe) checkReaders() {
 }
 
 func (m *fsmProbe) checkDamaged() {
-	original := m.newFSM()
-	m.apply(original, m.log(1, 300))
+	original := m.applied(m.log(1, 300))
 	snapshot, want := m.snapshot(original), m.state(original)
 	if len(snapshot) == 0 {
 		m.skipf("the snapshot is empty")
@@ -320,7 +338,6 @@ type fsmProbe struct {
 	openFSM func(dir string) (raft.DurableFSM, error)
 
 	deviations map[string]deviation
-	waits      int // how often Apply has seemed to wait for an open snapshot
 }
 
 // log generates size log entries with commands from the user's workload; equal seeds give equal
@@ -329,13 +346,11 @@ func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log
 	for i := range uint64(size) {
-		log = append(log, commandEntry(10_000*seed+i+1, m.command(rng)))
+		e := logEntry(10_000*seed+i+1, 1)
+		e.Type, e.Extensions, e.Data = raft.LogCommand, nil, bytes.Clone(m.command(rng))
+		log = append(log, e)
 	}
 	return log
-}
-
-func commandEntry(index uint64, command []byte) *raft.Log {
-	return &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: bytes.Clone(command), AppendedAt: timeOfEntry(index)}
 }
 
 func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
@@ -343,6 +358,13 @@ func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
 		results = append(results, m.applyOne(fsm, e))
 	}
 	return results
+}
+
+// applied returns a new FSM that has applied a log.
+func (m *fsmProbe) applied(log []*raft.Log) raft.FSM {
+	fsm := m.newFSM()
+	m.apply(fsm, log)
+	return fsm
 }
 
 // applyBatch gives fsm a copy of a batch, and returns a result for each entry.
@@ -380,7 +402,7 @@ func (m *fsmProbe) handle(fsm raft.FSM) raft.FSMSnapshot {
 func (m *fsmProbe) persist(handle raft.FSMSnapshot) []byte {
 	sink := &memorySink{room: -1}
 	m.must(handle.Persist(sink), "Persist")
-	return sink.Bytes()
+	return sink.written
 }
 
 // snapshot captures the state of fsm and returns the bytes that Persist writes for it.
@@ -407,11 +429,6 @@ func trySnapshot(fsm raft.FSM) (snapshot []byte, ok bool) {
 	return snapshot, err == nil
 }
 
-// tryRestore reports whether fsm has restored a snapshot without an error or a panic.
-func tryRestore(fsm raft.FSM, snapshot []byte) bool {
-	return caught(func() error { return restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))) }) == nil
-}
-
 func (m *fsmProbe) state(fsm raft.FSM) any {
 	if m.stateOf != nil {
 		return m.stateOf(fsm)
@@ -426,38 +443,23 @@ func (m *fsmProbe) sameState(what string, got, want any) {
 	}
 }
 
-// statesApart describes how the states of two FSMs differ, or returns "".
+// statesApart describes how the states of two FSMs differ. It returns "" if they agree, or if it
+// needs a snapshot that an FSM declines.
 func (m *fsmProbe) statesApart(a, b raft.FSM) string {
-	stateA, stateB := m.state(a), m.state(b)
-	if reflect.DeepEqual(stateA, stateB) {
+	stateA, okA := m.tryState(a)
+	stateB, okB := m.tryState(b)
+	if !okA || !okB || reflect.DeepEqual(stateA, stateB) {
 		return ""
 	}
 	x, y := sim.Apart(stateA, stateB)
 	return fmt.Sprintf("the states are %s and %s", x, y)
 }
 
-// savedStatesApart is statesApart for FSMs that have come to their states in different ways. It
-// ignores what no snapshot would keep, such as the difference between an empty slice and nil.
-func (m *fsmProbe) savedStatesApart(a, b raft.FSM) string {
-	snapshotA, okA := trySnapshot(a)
-	snapshotB, okB := trySnapshot(b)
-	if !okA || !okB {
-		return "" // other checks report that
+func (m *fsmProbe) tryState(fsm raft.FSM) (state any, ok bool) {
+	if m.stateOf != nil {
+		return m.stateOf(fsm), true
 	}
-	return m.snapshotsApart(snapshotA, snapshotB)
-}
-
-// snapshotsApart describes how the states in two snapshots differ, or returns "".
-func (m *fsmProbe) snapshotsApart(a, b []byte) string {
-	if bytes.Equal(a, b) {
-		return ""
-	}
-	defer m.closeFSMsAfter(len(m.made))
-	fsmA, fsmB := m.newFSM(), m.newFSM()
-	if !tryRestore(fsmA, a) || !tryRestore(fsmB, b) {
-		return "" // other checks report that
-	}
-	return m.statesApart(fsmA, fsmB)
+	return trySnapshot(fsm)
 }
 
 // encodingHint returns the line that follows a report of different states, if any.
@@ -481,9 +483,10 @@ func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 }
 
 // memorySink is an in-memory snapshot sink with limited capacity. The field room is the capacity in
-// bytes, and writes beyond it fail. A negative value means no limit.
+// bytes, and writes beyond it fail. A negative value means no limit. It embeds no bytes.Buffer,
+// whose other methods would let io.Copy and io.WriteString bypass the limit.
 type memorySink struct {
-	bytes.Buffer
+	written           []byte
 	room              int
 	closed, cancelled bool
 }
@@ -491,11 +494,12 @@ type memorySink struct {
 var errNoRoom = errors.New("no space left on device")
 
 func (s *memorySink) Write(b []byte) (int, error) {
-	if s.room >= 0 && s.Len()+len(b) > s.room {
-		n, _ := s.Buffer.Write(b[:s.room-s.Len()]) // never fails
-		return n, errNoRoom
+	if free := s.room - len(s.written); s.room >= 0 && len(b) > free {
+		s.written = append(s.written, b[:free]...)
+		return free, errNoRoom
 	}
-	return s.Buffer.Write(b)
+	s.written = append(s.written, b...)
+	return len(b), nil
 }
 
 func (s *memorySink) ID() string { return "memory" }

@@ -22,12 +22,8 @@ import (
 // change every field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
 
-// ages is how far virtual time advances to pass every deadline that a command is likely to carry.
-// A bubble's clock starts in 2000.
-const ages = 150*365*24*time.Hour + muchLater
-
-// clockSample is the number of commands between two states that are compared after ages.
-const clockSample = 20
+// bubbleStart is the date at which the clock of a synctest bubble starts.
+var bubbleStart = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // effect holds the responses and the final state of a fresh FSM that has applied a log.
 type effect struct {
@@ -75,7 +71,7 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 // checkDeterminism verifies that two FSMs that apply the same log at about the same time reach the
 // same results and state.
 func (m *fsmProbe) checkDeterminism() {
-	if diff := effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
+	if diff := m.effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
 		m.errorf("%s\n%s%s", diff, usualCauses, m.encodingHint())
 	}
 }
@@ -86,111 +82,48 @@ func (m *fsmProbe) checkClock() {
 	log := m.log(1, 500)
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
-	gap, diff := muchLater, effectsApart(log, early, late)
-	if diff == "" && !m.deviations["Clock"].rare && m.mayDifferAfterAges(log) {
-		m.warmUp(log)
-		gap, diff = ages, effectsApart(log, m.effectSeenAfterAges(0), m.effectSeenAfterAges(ages))
+	gap, diff := muchLater, m.effectsApart(log, early, late)
+	if diff == "" && !m.deviations["Clock"].rare {
+		// Both dates lie before any deadline that a command is likely to carry, so try next year too.
+		// Only results count there, because an FSM may rightly drop or hide what has expired.
+		gap += time.Since(bubbleStart)
+		var results []any
+		m.later(gap, func() { results = m.apply(m.newFSM(), log) })
+		diff = resultsApart(log, early(log).results, results)
 	}
 	if diff == "" {
 		return
 	}
-	if effectsApart(log, early, early) != "" {
+	if m.effectsApart(log, early, early) != "" {
 		m.skipf("two FSMs differ even without a time gap; see the check Determinism")
 	}
 	m.errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
 		gap/(24*time.Hour), diff)
 }
 
-// mayDifferAfterAges reports whether a log, or a prefix of it, seems to have another effect after ages.
-// Only then must the Snapshot and Restore of an FSM with FSMState run in a bubble, which some can't.
-func (m *fsmProbe) mayDifferAfterAges(log []*raft.Log) bool {
-	if m.stateOf == nil {
-		return true
-	}
-	effectsAt := func(age time.Duration) (effects []effect) {
-		m.later(age, func() {
-			// Each prefix has its own FSM, because FSMState may return memory that Apply changes.
-			for size := clockSample; size <= len(log); size += clockSample {
-				effects = append(effects, m.effect(log[:size]))
-			}
-		})
-		return effects
-	}
-	return !slices.EqualFunc(effectsAt(0), effectsAt(ages), func(a, b effect) bool {
-		return slices.EqualFunc(a.results, b.results, sim.SameResult) && reflect.DeepEqual(a.state, b.state)
-	})
-}
-
-// warmUp takes and restores a snapshot in real time. A library may create a channel at its first use,
-// and the process would crash at a later use if that channel belonged to a bubble.
-func (m *fsmProbe) warmUp(log []*raft.Log) {
-	fsm := m.newFSM()
-	m.apply(fsm, log)
-	if snapshot, ok := trySnapshot(fsm); ok {
-		tryRestore(m.newFSM(), snapshot)
-	}
-}
-
-// effectSeenAfterAges returns a function that applies a log at the given age. It samples the state,
-// since later commands may erase a difference. It reads the samples only after ages, because a reader
-// may rightly hide what has expired. Snapshots carry them there; other checks report if those fail.
-func (m *fsmProbe) effectSeenAfterAges(age time.Duration) func([]*raft.Log) effect {
-	return func(log []*raft.Log) (e effect) {
-		var snapshots [][]byte
-		m.later(age, func() {
-			fsm := m.newFSM()
-			for part := range slices.Chunk(log, clockSample) {
-				e.results = append(e.results, m.apply(fsm, part)...)
-				if snapshot, ok := trySnapshot(fsm); ok {
-					snapshots = append(snapshots, snapshot)
-				}
-			}
-		})
-		m.later(ages, func() {
-			var states []any
-			for _, snapshot := range snapshots {
-				states = append(states, m.stateSavedAgain(snapshot))
-			}
-			e.state = states
-		})
-		return e
-	}
-}
-
-// stateSavedAgain returns the state in a snapshot once it has gone through a new one, which may drop
-// what has expired meanwhile. It returns nil if a step fails.
-func (m *fsmProbe) stateSavedAgain(snapshot []byte) any {
-	fsm := m.newFSM()
-	if !tryRestore(fsm, snapshot) {
-		return nil
-	}
-	snapshot, ok := trySnapshot(fsm)
-	if !ok {
-		return nil
-	}
-	if m.stateOf == nil {
-		return snapshot
-	}
-	if fsm = m.newFSM(); !tryRestore(fsm, snapshot) {
-		return nil
-	}
-	return m.stateOf(fsm)
-}
+// premises are the checks on which reportIfRepeatable builds. A known deviation from one of them,
+// such as a local statistic in a result, would look like another mistake there.
+var premises = []string{"Determinism", "SnapshotAndRestore", "RestoreReplacesAll", "SnapshotChangesNothing", "ApplyBatch"}
 
 // reportIfRepeatable fails a check that has passed so far if find describes a difference, twice in a
 // row. It ignores FSMs that differ anyway, which is for the check Determinism to report.
 func (m *fsmProbe) reportIfRepeatable(find func() string) {
-	if m.failed() {
+	deviates := func(check string) bool { _, ok := m.deviations[check]; return ok }
+	if m.failed() || slices.ContainsFunc(premises, deviates) {
 		return
 	}
-	if diff := find(); diff != "" && find() != "" && effectsApart(m.log(1, 300), m.effect, m.effect) == "" {
+	attempt := func() string {
+		defer m.closeFSMsAfter(len(m.made))
+		return find()
+	}
+	if diff := attempt(); diff != "" && attempt() != "" && m.effectsApart(m.log(1, 300), m.effect, m.effect) == "" {
 		m.errorf("%s%s", diff, m.encodingHint())
 	}
 }
 
 // effectsApart applies the same log twice, once with each of the two given functions. It describes
 // the first command after which the results or states differ, or returns "" if they agree.
-func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
+func (m *fsmProbe) effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	a, b := one(log), other(log)
 	if diff := resultsApart(log, a.results, b.results); diff != "" {
 		return diff
@@ -199,6 +132,7 @@ func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 		return ""
 	}
 	at := sort.Search(len(log)-1, func(i int) bool {
+		defer m.closeFSMsAfter(len(m.made))
 		return !reflect.DeepEqual(one(log[:i+1]).state, other(log[:i+1]).state)
 	})
 	x, y := sim.Apart(a.state, b.state)

@@ -2,12 +2,14 @@ package rafttest
 
 import (
 	"bytes"
+	"encoding/gob"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +17,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftonce"
 )
 
 // auction keeps the bids for some items, each request once. habit names what it does unusually.
@@ -25,8 +28,6 @@ type auction struct {
 	mu    sync.Mutex
 	state auctionState
 	count int // of the items, which is derived from the state
-
-	first map[string]*auctionItem // those of the first snapshot
 }
 
 type auctionState struct {
@@ -59,14 +60,6 @@ func (f *auction) Apply(e *raft.Log) any {
 	var deadline int
 	_, _ = fmt.Sscan(string(e.Data), &verb, &name, &deadline, &id)
 	f.mu.Lock()
-	switch {
-	case !f.state.Seen[id]:
-	case f.habit == "panics at a retry":
-		panic("with the lock held")
-	case f.habit == "halts at a retry":
-		f.mu.Unlock()
-		return raft.Halt(errFault)
-	}
 	defer f.mu.Unlock()
 	if f.state.Seen[id] {
 		return "again"
@@ -75,8 +68,12 @@ func (f *auction) Apply(e *raft.Log) any {
 	if f.habit == "keeps its count, and panics" && f.count != len(f.state.Items) {
 		panic("the count is wrong")
 	}
+	item := f.state.Items[name]
+	if f.habit == "reads the clock" && item != nil && item.Deadline <= time.Now().Year() {
+		return "too late"
+	}
 	f.count -= len(f.state.Items)
-	switch item := f.state.Items[name]; {
+	switch {
 	case verb == "offer":
 		f.state.Items[name] = &auctionItem{Deadline: deadline}
 	case verb == "end":
@@ -84,7 +81,7 @@ func (f *auction) Apply(e *raft.Log) any {
 	case verb == "reset":
 		clear(f.state.Items)
 		f.count = 0
-	case item != nil && (f.habit != "reads the clock" || time.Now().Year() < item.Deadline):
+	case item != nil:
 		item.Bids++
 	}
 	f.count += len(f.state.Items)
@@ -110,12 +107,6 @@ func (f *auction) Snapshot() (raft.FSMSnapshot, error) {
 		if f.habit != "copies shallowly" {
 			state.Items[name] = &auctionItem{item.Bids, item.Deadline}
 		}
-	}
-	if f.first == nil {
-		f.first = state.Items
-	}
-	if f.habit == "keeps its first items" {
-		state.Items = f.first
 	}
 	if f.habit == "saves nothing expired" {
 		dropExpired(state.Items)
@@ -181,10 +172,8 @@ func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 	for habit, found := range map[string]map[string]string{
 		"copies shallowly":            {"SnapshotIsOfItsMoment": "shares memory"},
 		"refuses during a snapshot":   {"SnapshotIsOfItsMoment": "drops or refuses"},
-		"keeps its first items":       {"SnapshotIsOfItsMoment": "an earlier snapshot"},
 		"keeps its count":             {"RestoreReplacesAll": "derived from the old state"},
 		"keeps its count, and panics": {"RestoreReplacesAll": "the count is wrong"},
-		"forgets requests":            {"SnapshotAndRestore": "request IDs"},
 		"reads the clock":             {"Clock": "reads the clock"},
 	} {
 		for user := range uint64(6) {
@@ -209,68 +198,83 @@ func TestCheckFSMFindsLeftoversAfterALongSetUp(t *testing.T) {
 	}})
 }
 
-// limitedStack reports whether it has reached its quota. Restore does not correct its count.
-type limitedStack struct {
-	stack
-	count int
+// retrying returns a workload that draws from a few hundred commands, as the tutorial advises.
+func retrying(command func(*rand.Rand) []byte) func(*rand.Rand) []byte {
+	return func(rng *rand.Rand) []byte { return command(rand.New(rand.NewPCG(rng.Uint64N(300), 0))) }
 }
 
-func (f *limitedStack) Apply(e *raft.Log) any {
-	f.Items = append(f.Items, e.Data...)
-	f.count++
-	return f.count >= 1000
-}
-
-func TestCheckFSMFindsLeftoversThatBuildUpOverSeveralRestores(t *testing.T) {
-	newFSM := func() raft.FSM { return new(limitedStack) }
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
-		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
-	}})
-}
-
-// fussyStack is a limitedStack that refuses a command or a snapshot at one moment.
-type fussyStack struct {
-	limitedStack
-	refuses        string
-	items, applied int // the moment
-}
-
-func (f *fussyStack) refusesNow(what string) bool {
-	return f.refuses == what && len(f.Items) == f.items && f.count == f.applied
-}
-
-func (f *fussyStack) Apply(e *raft.Log) any {
-	if f.refusesNow("a command") {
-		panic("not now")
-	}
-	return f.limitedStack.Apply(e)
-}
-
-func (f *fussyStack) Snapshot() (raft.FSMSnapshot, error) {
-	if f.refusesNow("a snapshot") {
-		return nil, errors.New("not now")
-	}
-	return f.limitedStack.Snapshot()
-}
-
-func TestCheckFSMFindsLeftoversAfterARoundThatFails(t *testing.T) {
-	command := func(rng *rand.Rand) []byte { return []byte{byte(rng.Uint32())} }
+func TestCheckFSMFindsForgottenRequestIDsIfTheWorkloadRetries(t *testing.T) {
 	var faults []fault
-	for name, fussy := range map[string]fussyStack{
-		"no snapshot to restore":          {refuses: "a snapshot", items: 20, applied: 20},
-		"no snapshot to compare":          {refuses: "a snapshot", items: 40, applied: 40},
-		"a new FSM refuses the log":       {refuses: "a command", items: 20, applied: 0},
-		"two histories don't go together": {refuses: "a command", items: 90, applied: 80},
-	} {
-		newFSM := func() raft.FSM { fsm := fussy; return &fsm }
-		faults = append(faults, fault{
-			name:  name,
-			suite: fsmSuite(t, newFSM, command, &checkOptions{}),
-			found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
-		})
+	for user := range uint64(6) {
+		command := retrying(auctionCommand(user))
+		passes(t, auctionSuiteOf(t, "", command), "SnapshotAndRestore")
+		found := map[string]string{"SnapshotAndRestore": "again"}
+		faults = append(faults, fault{name: fmt.Sprint(user), found: found, suite: auctionSuiteOf(t, "forgets requests", command)})
 	}
 	testFaults(t, faults)
+}
+
+// ticketCounter counts each ticket once.
+type ticketCounter struct {
+	Count   int
+	Tickets raftonce.Map
+	forgets bool
+}
+
+func (f *ticketCounter) Apply(e *raft.Log) any {
+	result, err := raftonce.Do(&f.Tickets, raftonce.Ticket(e.Data), e.Index, func() ([]byte, error) {
+		f.Count++
+		return fmt.Append(nil, f.Count), nil
+	})
+	return fmt.Sprint(result, err)
+}
+
+func (f *ticketCounter) Snapshot() (raft.FSMSnapshot, error) {
+	saved := ticketCounter{Count: f.Count}
+	if !f.forgets {
+		saved.Tickets = f.Tickets.Clone()
+	}
+	return raft.SnapshotFunc(func(w io.Writer) error { return gob.NewEncoder(w).Encode(saved) }), nil
+}
+
+func (f *ticketCounter) Restore(r io.ReadCloser) error {
+	defer r.Close()
+	f.Count, f.Tickets = 0, nil
+	return gob.NewDecoder(r).Decode(f)
+}
+
+func TestCheckFSMFindsForgottenTicketsIfTheWorkloadRetries(t *testing.T) {
+	command := retrying(func(rng *rand.Rand) []byte {
+		ticket := raftonce.TicketForTest(rng)
+		return ticket[:]
+	})
+	checks := func(forgets bool) suite {
+		options := &checkOptions{fsmState: func(fsm raft.FSM) any { return fsm.(*ticketCounter).Count }}
+		return fsmSuite(t, func() raft.FSM { return &ticketCounter{forgets: forgets} }, command, options)
+	}
+	passes(t, checks(false), "SnapshotAndRestore")
+	testFaults(t, []fault{{suite: checks(true), found: map[string]string{"SnapshotAndRestore": "has the results"}}})
+}
+
+// fussyAuction declines most snapshots, but none that the checks insist on.
+type fussyAuction struct{ *auction }
+
+func (f fussyAuction) Snapshot() (raft.FSMSnapshot, error) {
+	if !slices.Contains([]int{0, 50, 200, 300}, len(f.state.Seen)) {
+		return nil, errors.New("not now")
+	}
+	return f.auction.Snapshot()
+}
+
+func TestCheckFSMGoesOnAfterADeclinedSnapshot(t *testing.T) {
+	checks := func(habit string) suite {
+		return fsmSuite(t, func() raft.FSM { return fussyAuction{newAuction(habit)} }, auctionCommand(0), &checkOptions{})
+	}
+	passes(t, checks(""), "RestoreReplacesAll, SnapshotIsOfItsMoment")
+	testFaults(t, []fault{
+		{suite: checks("keeps its count"), found: map[string]string{"RestoreReplacesAll": "derived from the old state"}},
+		{suite: checks("refuses during a snapshot"), found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"}},
+	})
 }
 
 // cachingSet remembers which keys it lacks, even after a Restore that brings them.
@@ -301,15 +305,12 @@ func TestCheckFSMFindsLeftoversThatLackWhatASnapshotBrings(t *testing.T) {
 	}})
 }
 
-// Only the 300th command of a history reads the clock, and the next one erases its effect.
+// Only the 300th command of a history meets a deadline that has passed.
 func TestCheckFSMFindsALateCommandThatReadsTheClock(t *testing.T) {
 	lengths := map[*rand.Rand]int{}
 	command := func(rng *rand.Rand) []byte {
-		verb := "offer"
-		if lengths[rng]++; lengths[rng] == 300 {
-			verb = "bid"
-		}
-		return fmt.Appendf(nil, "%s item 2020 %x", verb, rng.Uint64())
+		lengths[rng]++
+		return fmt.Appendf(nil, "offer item%d 2020 %x", lengths[rng]%299, rng.Uint64())
 	}
 	testFaults(t, []fault{{
 		suite: auctionSuiteOf(t, "reads the clock", command),
@@ -320,17 +321,11 @@ func TestCheckFSMFindsALateCommandThatReadsTheClock(t *testing.T) {
 func TestCheckFSMPassesUnusualFSMs(t *testing.T) {
 	for habit, checks := range map[string]string{
 		"waits for a snapshot":   "SnapshotIsOfItsMoment",
-		"panics at a retry":      "SnapshotAndRestore RestoreReplacesAll",
-		"halts at a retry":       "SnapshotAndRestore RestoreReplacesAll",
 		"hides what has expired": "Clock",
 		"saves nothing expired":  "Clock",
 		"has results of its own": "SnapshotIsOfItsMoment RestoreReplacesAll",
 	} {
-		t.Run(habit, func(t *testing.T) {
-			if v := passes(t, auctionSuite(t, habit, 0), checks); habit == "waits for a snapshot" && !v.hasTolerated {
-				t.Error("a Deviation for an Apply that waits would count as outdated")
-			}
-		})
+		t.Run(habit, func(t *testing.T) { passes(t, auctionSuite(t, habit, 0), checks) })
 	}
 }
 
@@ -370,38 +365,6 @@ func TestCheckFSMAppliesBatchesDuringASnapshot(t *testing.T) {
 		suite: fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{}),
 		found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
 	}})
-}
-
-// pooledAuction takes its snapshots with a token from a pool that it creates on first use, as some
-// compressors do.
-type pooledAuction struct {
-	*auction
-	pool func() chan bool
-}
-
-func (f pooledAuction) Snapshot() (raft.FSMSnapshot, error) {
-	f.pool() <- true
-	defer func() { <-f.pool() }()
-	return f.auction.Snapshot()
-}
-
-func TestClockCreatesNoSharedChannelInABubble(t *testing.T) {
-	for _, hidesExpired := range []bool{false, true} {
-		isUsed := false
-		pool := sync.OnceValue(func() chan bool { isUsed = true; return make(chan bool, 1) })
-		newFSM := func() raft.FSM { return pooledAuction{newAuction(""), pool} }
-		s := fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{fsmState: func(fsm raft.FSM) any {
-			items := maps.Clone(fsm.(pooledAuction).state.Items)
-			if hidesExpired {
-				dropExpired(items)
-			}
-			return items
-		}})
-		if passes(t, s, "Clock"); isUsed != hidesExpired {
-			t.Errorf("FSMState hides what has expired: %v, but Clock takes snapshots: %v", hidesExpired, isUsed)
-		}
-		passes(t, s, "SnapshotAndRestore")
-	}
 }
 
 // stack is an FSM whose snapshot turns an empty slice into nil, as gob does.
@@ -487,84 +450,17 @@ func TestFSMMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
 	}
 }
 
-// checkedJobs asserts in Snapshot, under a lock that it then keeps.
-type checkedJobs struct {
-	stack
-	mu sync.Mutex
-}
-
-func (f *checkedJobs) Apply(e *raft.Log) any {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.Items = append(f.Items, e.Data...)
-	return nil
-}
-
-func (f *checkedJobs) Snapshot() (raft.FSMSnapshot, error) {
-	f.mu.Lock()
-	assertValid(f.Items)
-	f.mu.Unlock()
-	return f.stack.Snapshot()
-}
-
-func TestSnapshotMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
-	newFSM := func() raft.FSM { return new(checkedJobs) }
-	passes(t, fsmSuite(t, newFSM, jobCommand(2), &checkOptions{}), "SnapshotAndRestore, RestoreReplacesAll")
-}
-
-// tiedJobs tosses a coin if its first job is repeated, so two of them may agree by chance.
-type tiedJobs struct{ jobs }
-
-func (f *tiedJobs) Apply(e *raft.Log) any {
-	if bytes.HasPrefix(f.Items, e.Data) {
-		return rand.IntN(2)
-	}
-	return f.jobs.Apply(e)
-}
-
-func TestRetriesBlameNoSnapshotIfFSMsDifferWithoutOne(t *testing.T) {
-	newFSM := func() raft.FSM { return new(tiedJobs) }
-	s := fsmSuite(t, newFSM, jobCommand(2), &checkOptions{})
-	for range 50 {
-		passes(t, s, "SnapshotAndRestore")
-	}
-}
-
-// forgetfulJobs ignores a repeated job, unless it has got the job from a snapshot.
-type forgetfulJobs struct {
-	jobs
-	seen map[string]bool
-}
-
-func (f *forgetfulJobs) Apply(e *raft.Log) any {
-	if f.seen[string(e.Data)] {
-		return nil
-	}
-	f.seen[string(e.Data)] = true
-	return f.jobs.Apply(e)
-}
-
-func TestRetriesReportAStateThatOnlyTheRestoredFSMRefuses(t *testing.T) {
-	newFSM := func() raft.FSM { return &forgetfulJobs{seen: map[string]bool{}} }
-	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return assertValid(fsm.(*forgetfulJobs).Items) }}
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, jobCommand(2), options),
-		found: map[string]string{"SnapshotAndRestore": "no history leads to"},
-	}})
-}
-
-// passes runs some checks of a suite, and returns the verdict of the last.
-func passes(t *testing.T, s suite, checks string) (v verdict) {
+// passes runs some checks of a suite.
+func passes(t *testing.T, s suite, checks string) {
 	t.Helper()
 	for _, c := range s {
 		if !strings.Contains(checks, c.name) {
 			continue
 		}
-		if v = examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 {
+		if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 {
 			t.Errorf("%s fails: %s", c.name, v.report(c))
 		}
 	}
-	return v
 }
 
 // padded writes one state in many ways.
@@ -580,7 +476,7 @@ func TestSeveralEncodingsLeadToTheOption(t *testing.T) {
 	newFSM := func() raft.FSM { return &struct{ raft.FSM }{new(padded)} }
 	testFaults(t, []fault{{
 		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
-		found: map[string]string{"Determinism": "FSMState", "SnapshotAndRestore": "FSMState", "SnapshotIsOfItsMoment": "FSMState"},
+		found: map[string]string{"Determinism": "FSMState", "SnapshotAndRestore": "FSMState"},
 	}})
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read, opts.NewFSM, opts.Faults = time.Second, nil, nil, newFSM, Faults{Every: time.Hour}

@@ -42,7 +42,8 @@ func Volatile() CheckOption {
 // Deviation declares that the implementation is known to fail a check, and gives the reason why the
 // failure is acceptable. The argument check is the name of the subtest. If the check fails, the
 // subtest logs the failures and is marked as skipped. If the check passes, the subtest fails, so
-// that the outdated option gets removed, unless it has only tolerated a harmless deviation.
+// that the outdated option gets removed, unless it has only tolerated a harmless deviation, or
+// [CheckFSM] names it as an exception.
 func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }

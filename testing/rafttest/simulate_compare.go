@@ -1,7 +1,9 @@
 package rafttest
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"sort"
 	"time"
 
@@ -131,4 +133,9 @@ func (s *simulation) closeReplays() {
 		s.check(sim.CloseFSM(fsm))
 	}
 	s.replays = nil
+}
+
+// tryRestore reports whether fsm has restored a snapshot without an error or a panic.
+func tryRestore(fsm raft.FSM, snapshot []byte) bool {
+	return caught(func() error { return restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))) }) == nil
 }
