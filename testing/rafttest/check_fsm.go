@@ -33,8 +33,8 @@ import (
 // none gets more than 900 commands, except in the checks that kill it.
 //
 // Two checks detect an FSM that reads the clock. They call newFSM inside a [testing/synctest]
-// bubble, and apply the same commands in 2000 and 2001. The check Clock also compares the results at
-// a date about a year from now. A [RareDeviation] for Clock turns that date off. Pass one if a
+// bubble, and apply commands there in 2000 or 2001. The check Clock also compares the results at a
+// date about a year from now. A [RareDeviation] for Clock turns that date off. Pass one if a
 // result rightly hides what has expired, or if the FSMs share something that remembers the date,
 // such as a rate limit.
 //
@@ -53,10 +53,10 @@ import (
 //   - a dependence on what all FSMs of one process share, such as the time zone or the environment;
 //   - a deadline that is compared with the clock, if no result changes within the next year;
 //   - a Snapshot that fails in rare states, or that keeps something of an earlier snapshot;
-//   - commands that are lost only during Persist, and what Restore leaves behind if it takes many
-//     restores to show;
-//   - without FSMState, lost commands that no result shows, and shared memory if an open snapshot
-//     changes the bytes of later ones, as it does in a bbolt file.
+//   - commands that are lost while a snapshot is open, if no result shows that, or if they are
+//     lost only during Persist;
+//   - what Restore leaves behind, if it takes many restores to show;
+//   - shared memory, if an open snapshot leaves a trace in the state, as it does in a bbolt file.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)

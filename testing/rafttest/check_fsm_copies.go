@@ -87,9 +87,11 @@ func (m *fsmProbe) checkClock() {
 		// Both dates lie before any deadline that a command is likely to carry, so try next year too.
 		// Only results count there, because an FSM may rightly drop or hide what has expired.
 		gap += time.Since(bubbleStart)
-		var results []any
-		m.later(gap, func() { results = m.apply(m.newFSM(), log) })
-		diff = resultsApart(log, early(log).results, results)
+		resultsLater := func(age time.Duration) (results []any) {
+			m.later(age, func() { results = m.apply(m.newFSM(), log) })
+			return results
+		}
+		diff = resultsApart(log, resultsLater(0), resultsLater(gap))
 	}
 	if diff == "" {
 		return

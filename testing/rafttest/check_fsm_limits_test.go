@@ -261,23 +261,32 @@ func TestOpenSnapshotMayLeaveATraceInTheBytes(t *testing.T) {
 	}
 }
 
-// The commands have no results, so only FSMState tells their loss from a trace in the bytes.
-func TestFSMStateShowsCommandsThatAreLostSilently(t *testing.T) {
-	newFSM := func() raft.FSM {
-		f := newPagedTable(false).(*pagedTable)
-		f.apply = func(_ *tableFSM, _ *raft.Log, key, value string) any {
-			if f.readers.Load() == 0 {
+func TestOpenSnapshotMayLeaveATraceInWhatFSMStateReturns(t *testing.T) {
+	state := FSMState(func(fsm raft.FSM) any { return fsm.(*pagedTable).table })
+	CheckFSM(t, func() raft.FSM { return newPagedTable(false) }, tableCommand, state)
+}
+
+// Apply returns the record that it stores, in which a snapshot notes that it is saved.
+func TestSnapshotMayMarkWhatApplyHasReturned(t *testing.T) {
+	type record struct{ isSaved bool }
+	CheckFSM(t, func() raft.FSM {
+		var records []*record
+		return newTable(&tableFSM{
+			apply: func(f *tableFSM, _ *raft.Log, key, value string) any {
 				f.set(key, value)
-			}
-			return nil
-		}
-		return f
-	}
-	options := &checkOptions{fsmState: func(fsm raft.FSM) any { return fsm.(*pagedTable).table }}
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, tableCommand, options),
-		found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
-	}})
+				records = append(records, new(record))
+				return records[len(records)-1]
+			},
+			snapshot: func(f *tableFSM) (raft.FSMSnapshot, error) {
+				if time.Now().Year() <= 2001 { // only Clock is of interest
+					for _, r := range records {
+						r.isSaved = true
+					}
+				}
+				return &tableSnapshot{table: maps.Clone(f.table)}, nil
+			},
+		})
+	}, tableCommand)
 }
 
 func TestSinkFailsHoweverPersistWrites(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 
 // This file checks an FSM that applies commands while a snapshot is open, as it does on a server.
 //
-// That may leave a trace in the bytes of a snapshot: bbolt, for one, then uses other pages of its
-// file. So without FSMState, the bytes count only while they equal those of an undisturbed FSM,
-// which applies the same log with no snapshot open.
+// That may leave a harmless trace in the state: bbolt, for one, then uses other pages of its
+// file, and a store of versions keeps old ones. So states count only if they equal those of an
+// undisturbed FSM, which applies the same log with no snapshot open.
 
 // These formats describe a difference between two FSMs, and name its likely cause.
 const (
@@ -34,7 +34,7 @@ func (m *fsmProbe) checkMoment() {
 			m.fatalf(sharedMemory+"%s", diff, m.encodingHint())
 		}
 	}
-	m.reportIfRepeatable(func() string { return m.shortMomentsApart(slices.Concat(first, before, meanwhile)) })
+	m.reportIfRepeatable(func() string { return m.shortMomentsApart(slices.Concat(first, before)) })
 }
 
 // shortMomentsApart keeps many snapshots open for a few commands each, because a common command may
@@ -43,38 +43,29 @@ func (m *fsmProbe) checkMoment() {
 func (m *fsmProbe) shortMomentsApart(log []*raft.Log) string {
 	fsm, undisturbed := m.newFSM(), m.newFSM()
 	restoredLate, restoredEarly := m.newFSM(), m.newFSM()
-	began, hasTrace := time.Now(), false
-	for part := range slices.Chunk(log, 3) {
+	began, hasTrace, shared := time.Now(), false, ""
+	for part := range slices.Chunk(log, 5) {
 		if m.failed() || time.Since(began) > 2*time.Second {
 			break
 		}
-		early, ok := trySnapshot(undisturbed)
+		early, isTaken := trySnapshot(undisturbed)
 		want := m.serve(undisturbed, part)
-		if !ok {
-			m.serve(fsm, part)
-			continue
-		}
 		late, got := m.serveBesideSnapshot(fsm, part)
 		if diff := resultsApart(part, got, want); diff != "" {
 			return fmt.Sprintf(lostCommands, diff)
 		}
-		if diff := m.statesApart(fsm, undisturbed); diff != "" {
-			if m.stateOf != nil {
-				return fmt.Sprintf(lostCommands, diff)
-			}
-			hasTrace = true
-		}
-		if hasTrace || late == nil || bytes.Equal(late, early) {
-			continue
-		}
-		// The two snapshots may differ only in their encoding.
-		m.restore(restoredLate, late)
-		m.restore(restoredEarly, early)
-		if diff := m.statesApart(restoredLate, restoredEarly); diff != "" {
-			return fmt.Sprintf(sharedMemory, diff)
+		hasTrace = hasTrace || m.statesApart(fsm, undisturbed) != ""
+		if !hasTrace && shared == "" && isTaken && late != nil && !bytes.Equal(late, early) {
+			// The two snapshots may differ only in their encoding.
+			m.restore(restoredLate, late)
+			m.restore(restoredEarly, early)
+			shared = m.statesApart(restoredLate, restoredEarly)
 		}
 	}
-	return ""
+	if hasTrace || shared == "" { // a trace may show in the open snapshot before it shows in the state
+		return ""
+	}
+	return fmt.Sprintf(sharedMemory, shared)
 }
 
 // serveBesideSnapshot serves a log between Snapshot and Persist. The snapshot is nil if the FSM
