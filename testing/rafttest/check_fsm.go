@@ -23,14 +23,17 @@ import (
 // checks of the state that a killed process leaves on disk.
 //
 // command returns one command of a random workload, and must take all its randomness from rng.
-// Choose commands whose order affects both the state and the results. The suite repeats no command.
-// If your clients retry, let the workload repeat commands, for instance by drawing them from a few
-// hundred. Only then can a check find request IDs or tickets that a snapshot leaves out.
+// Choose commands whose order affects both the state and the results. The suite repeats no command
+// that a state already has. If your clients retry, let the workload repeat commands, for instance by
+// drawing them from a few hundred. Only then can a check find request IDs or tickets that a snapshot
+// leaves out.
 //
 // The checks ask whether the same log gives the same outcome: in another FSM, at another date, after
 // Restore into a new or a used FSM, and while a snapshot is open, for which Apply may wait. A check
 // also fails if the FSM panics or returns a [raft.Halt]. At most eight FSMs are open at once, and
-// none gets more than 900 commands, except in the checks that kill it.
+// none gets more than 900 commands or about 250 snapshots, except in the checks that kill it. Pass a
+// Deviation for SnapshotIsOfItsMoment if a result rightly depends on an open snapshot, as a deferred
+// compaction does, or points to a record that Apply copies only while a snapshot is open.
 //
 // Two checks detect an FSM that reads the clock. They call newFSM inside a [testing/synctest]
 // bubble, and apply commands there in 2000 or 2001. The check Clock also compares the results at a

@@ -42,7 +42,6 @@ func (m *fsmProbe) checkMoment() {
 // returns "". It ends early if the FSM is slow, as it is if Apply waits for each snapshot.
 func (m *fsmProbe) shortMomentsApart(log []*raft.Log) string {
 	fsm, undisturbed := m.newFSM(), m.newFSM()
-	restoredLate, restoredEarly := m.newFSM(), m.newFSM()
 	began, hasTrace, shared := time.Now(), false, ""
 	for part := range slices.Chunk(log, 5) {
 		if m.failed() || time.Since(began) > 2*time.Second {
@@ -50,16 +49,20 @@ func (m *fsmProbe) shortMomentsApart(log []*raft.Log) string {
 		}
 		early, isTaken := trySnapshot(undisturbed)
 		want := m.serve(undisturbed, part)
+		if !isTaken {
+			m.serve(fsm, part)
+			continue
+		}
 		late, got := m.serveBesideSnapshot(fsm, part)
 		if diff := resultsApart(part, got, want); diff != "" {
 			return fmt.Sprintf(lostCommands, diff)
 		}
 		hasTrace = hasTrace || m.statesApart(fsm, undisturbed) != ""
-		if !hasTrace && shared == "" && isTaken && late != nil && !bytes.Equal(late, early) {
+		if !hasTrace && shared == "" && late != nil && !bytes.Equal(late, early) {
 			// The two snapshots may differ only in their encoding.
-			m.restore(restoredLate, late)
-			m.restore(restoredEarly, early)
-			shared = m.statesApart(restoredLate, restoredEarly)
+			open := len(m.made)
+			shared = m.statesApart(m.restored(late), m.restored(early))
+			m.closeFSMsAfter(open)
 		}
 	}
 	if hasTrace || shared == "" { // a trace may show in the open snapshot before it shows in the state
