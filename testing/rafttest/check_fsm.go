@@ -31,9 +31,11 @@ import (
 // The checks ask whether the same log gives the same outcome: in another FSM, at another date, after
 // Restore into a new or a used FSM, and while a snapshot is open, for which Apply may wait. A check
 // also fails if the FSM panics or returns a [raft.Halt]. At most eight FSMs are open at once, and
-// none gets more than 900 commands or about 250 snapshots, except in the checks that kill it. Pass a
-// Deviation for SnapshotIsOfItsMoment if a result rightly depends on an open snapshot, as a deferred
-// compaction does, or points to a record that Apply copies only while a snapshot is open.
+// none gets more than 900 commands or a few hundred snapshots, except in the checks that kill it.
+//
+// Pass a [Deviation] for SnapshotIsOfItsMoment if a result rightly depends on an open snapshot, as
+// that of a deferred compaction does, or if it points to a record that Apply copies only while a
+// snapshot is open.
 //
 // Two checks detect an FSM that reads the clock. They call newFSM inside a [testing/synctest]
 // bubble, and apply commands there in 2000 or 2001. The check Clock also compares the results at a
