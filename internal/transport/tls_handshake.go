@@ -78,8 +78,33 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, users *tls
 	if errors.Is(err, io.EOF) {
 		// Don't return io.EOF: callers take it to mean that the peer may not support pre-vote.
 		err = ErrHungUp
+	} else if stage == noCertificate && isAlert(err) {
+		stage = earlyAlert
 	}
-	return nil, nil, &handshakeError{err, stage}
+	return nil, nil, &handshakeError{err, stage, name}
+}
+
+// asksForCertificate begins a handshake on a new connection, only to see whether the other end asks
+// for a client certificate. It verifies nothing, and sends neither a certificate nor data.
+func (n *Transport) asksForCertificate(ctx context.Context, users *tls.Config, addr, name string) (asks, isKnown bool) {
+	timeout, hasTime := timeLeft(ctx)
+	if !hasTime {
+		return false, false
+	}
+	raw, err := n.stream.Dial(addr, timeout)
+	if err != nil {
+		return false, false
+	}
+	defer raw.Close()
+	c := users.Clone()
+	c.ServerName, c.InsecureSkipVerify = name, true
+	c.VerifyPeerCertificate, c.VerifyConnection, c.ClientSessionCache = nil, nil, nil
+	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		asks = true
+		return nil, io.EOF
+	}
+	err = tls.Client(raw, c).HandshakeContext(ctx)
+	return asks, asks || err == nil
 }
 
 // verifyServer verifies a server's certificate as crypto/tls does, except for the host name.

@@ -1,17 +1,23 @@
 package transport
 
 import (
+	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
+
+	"github.com/hashicorp/raft/internal/attest"
 )
 
 // This file decides whether a TLS hello names the dialed host (SNI). A gateway that routes by that
 // name needs it. But a name also changes which certificate a peer presents, and what its callbacks
 // see. So a dial first sends no name, tries once with the name if that handshake fails, and
-// remembers for the address which way has worked.
+// remembers for the address which way has worked. If neither works, one of the two failures may be
+// that of a gateway or a public site, so the dial must choose which to report.
 
 // serverNames holds the addresses whose next handshake begins with the host's name.
 type serverNames struct {
@@ -62,13 +68,13 @@ func isAlert(err error) bool {
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-// handshakeStage is how far a client's handshake has come. If both handshakes of a dial fail, the one
-// that has come further has probably reached the server, so its error is the one to report.
+// handshakeStage is how far a client's handshake has come.
 type handshakeStage int
 
 const (
-	noCertificate      handshakeStage = iota // as with a gateway that hangs up
-	foreignCertificate                       // as with a gateway's own, or one for a public site
+	earlyAlert         handshakeStage = iota // as when a gateway or a public site refuses the name
+	noCertificate                            // as when a gateway hangs up, also for a stopped server
+	foreignCertificate                       // it is of another authority
 	otherServer                              // the certificate is of the cluster, but for another ID
 	refusedCertificate                       // for example, it has expired
 	acceptedCertificate
@@ -78,4 +84,41 @@ const (
 type handshakeError struct {
 	error
 	stage handshakeStage
+	name  string // the name that the hello was given, as inOrder returns it
+}
+
+// chooseFailure returns the error of a dial whose two handshakes have failed. The one that has come
+// further has probably reached the server. But if it has only met the certificate of a gateway or a
+// public site, the other one shows that the server is away.
+func (n *Transport) chooseFailure(ctx context.Context, users *tls.Config, id, addr string, first, second *handshakeError) error {
+	further, other := first, second
+	if second.stage > first.stage {
+		further, other = second, first
+	}
+	var refusal *tls.CertificateVerificationError
+	if other.stage != noCertificate || !errors.As(further.error, &refusal) || len(refusal.UnverifiedCertificates) == 0 {
+		return further.error
+	}
+	if n.mayBeMembers(ctx, users, id, addr, further.name, refusal.UnverifiedCertificates[0]) {
+		return further.error
+	}
+	return other.error
+}
+
+// mayBeMembers guesses whether an unverified certificate, which has answered a hello with the given
+// name, is that of the server id, or of any server if id is empty. If the certificate leaves that
+// open, a third handshake decides, because a server always asks for the client's certificate.
+func (n *Transport) mayBeMembers(ctx context.Context, users *tls.Config, id, addr, name string, cert *x509.Certificate) bool {
+	namesServer := slices.Contains(attest.CertifiedServers[string](cert), id)
+	isForClients := len(cert.ExtKeyUsage) == 0 || slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageClientAuth)
+	if namesServer && isForClients {
+		return true
+	}
+	if isGatewaysDefault := name == "" && id != "" && !namesServer; isGatewaysDefault {
+		return false
+	}
+	if asks, isKnown := n.asksForCertificate(ctx, users, addr, name); isKnown {
+		return asks
+	}
+	return name != "" && isForClients // a public site is no client
 }

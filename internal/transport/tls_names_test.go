@@ -80,12 +80,18 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 			return func() *tls.Config { return config }
 		}
 		same := func(*tls.Config) {}
+		asksForOurs := func(c *tls.Config) { c.ClientAuth = tls.RequireAnyClientCert }
 		var (
 			server      = serving(own, "b", time.Hour, same)
 			otherServer = serving(own, "c", time.Hour, same)
 			expired     = serving(own, "b", -time.Minute, same)
 			site        = serving(public, "b.example", time.Hour, same)
 			https       = serving(own, "b", time.Hour, func(c *tls.Config) { c.NextProtos = []string{"h2"} })
+			byDefault   = serving(public, "gateway", time.Hour, same)
+			oldDefault  = serving(public, "gateway", -time.Minute, same)
+			foreign     = serving(public, "b", time.Hour, asksForOurs)
+			misnamed    = serving(public, "b.example", time.Hour, asksForOurs)
+			alerts      = func() *tls.Config { return new(tls.Config) }
 			hangsUp     = func() *tls.Config { return nil }
 			isSilent    = func() *tls.Config { time.Sleep(2 * callerTimeout); return nil }
 			refusesUs   = serving(own, "b", time.Hour, func(c *tls.Config) {
@@ -125,6 +131,34 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 				}
 			}
 			if g.seen() != tt.hellos || (failure == nil) != (tt.failure == "") || failure != nil && !strings.Contains(failure.Error(), tt.failure) {
+				t.Errorf("%s: the hellos are %q, and the error is %v; want %q and %q", tt.name, g.seen(), failure, tt.hellos, tt.failure)
+			}
+		}
+		// If both handshakes fail, the error is the one that concerns the server.
+		for _, tt := range []struct {
+			name, id        string
+			unnamed, named  route
+			hellos, failure string
+		}{
+			{"a stopped server behind a default certificate", "b", byDefault, hangsUp, "- b.example", "hung up"},
+			{"the same for an operator", "", byDefault, hangsUp, "- b.example -", "hung up"},
+			{"a stopped server behind an expired default certificate", "b", oldDefault, hangsUp, "- b.example", "hung up"},
+			{"a stopped server behind an alert", "b", alerts, hangsUp, "- b.example", "hung up"},
+			{"a stopped server beside a public site", "b", hangsUp, site, "- b.example b.example", "hung up"},
+			{"a stopped server beside an alert", "b", hangsUp, alerts, "- b.example", "hung up"},
+			{"a paused server behind a default certificate", "", byDefault, isSilent, "- b.example", "deadline"},
+			{"a foreign server behind a gateway", "b", hangsUp, foreign, "- b.example", "unknown authority"},
+			{"the same with only the host's name", "b", hangsUp, misnamed, "- b.example b.example", "unknown authority"},
+			{"a foreign server behind an alert", "b", alerts, foreign, "- b.example", "unknown authority"},
+			{"a foreign server beside a stopped site", "b", foreign, hangsUp, "- b.example", "unknown authority"},
+			{"the same for an operator", "", foreign, hangsUp, "- b.example -", "unknown authority"},
+			{"a foreign server without a gateway", "", foreign, foreign, "- b.example", "unknown authority"},
+		} {
+			config, _ := own.Config("a")
+			g := &gateway{unnamed: tt.unnamed, named: tt.named}
+			c := newCaller(t, g.dial, &TLS{Config: func() (*tls.Config, error) { return config, nil }})
+			_, failure := c.net.dial(tt.id, "b.example:1", callerTimeout)
+			if g.seen() != tt.hellos || failure == nil || !strings.Contains(failure.Error(), tt.failure) {
 				t.Errorf("%s: the hellos are %q, and the error is %v; want %q and %q", tt.name, g.seen(), failure, tt.hellos, tt.failure)
 			}
 		}
