@@ -257,9 +257,6 @@ func (s *sim) lastingFaults() {
 	if i := slices.Index(kinds, "loss of entries"); i >= 0 && len(kinds) == 2 && (kinds[1-i] == kinds[i] || kinds[1-i] == "one-way cut") {
 		s.retire(faulty[i])
 	}
-	if i := slices.Index(kinds, "loss of entries"); i >= 0 && hasMissedAnAcknowledgement(faulty[i]) {
-		s.retire(faulty[i])
-	}
 	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
 		breakf("a healthy majority commits nothing")
 	}
@@ -270,15 +267,6 @@ func (s *sim) lastingFaults() {
 		sv.node.release()
 		s.start(sv)
 	}
-}
-
-// hasMissedAnAcknowledgement reports whether a server leads, and knows that a follower has an entry
-// which it has not acknowledged. Such a leader can't tell lost entries from a slow disk, and stays,
-// so the manual says to stop it.
-func hasMissedAnAcknowledgement(sv *simServer) bool {
-	r := sv.node.raft
-	isAhead := func(p *peer) bool { return p.progress.Match > 0 && p.health.reportedLastIndex > p.progress.Match }
-	return r != nil && r.leadership != nil && slices.ContainsFunc(r.leadership.members.peers, isAhead)
 }
 
 func (s *sim) beginLastingFault(sv *simServer) (kind string) {

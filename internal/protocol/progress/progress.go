@@ -50,6 +50,8 @@ type Progress struct {
 	// a probe at Match.
 	climbed bool
 
+	verified uint64 // the index that Verify has last asked for
+
 	SentCommit uint64 // the highest commit index sent to the follower
 }
 
@@ -249,6 +251,17 @@ func (p *Progress) Restart(prev uint64) {
 	p.Epoch++
 	p.Next, p.ceiling = max(prev, p.Match)+1, max(prev, p.Match)
 	p.Searching, p.step = false, 0
+}
+
+// Verify makes the probe after a failure an empty one for the index last, at which the follower
+// says that its log ends. Only an acknowledgement may have been lost, and the entries may not get
+// through a second time. Verify asks once for an index, because the entry may be a deposed leader's.
+func (p *Progress) Verify(last uint64) {
+	if p.State != Probing || p.Searching || last <= p.Match || last == p.verified {
+		return
+	}
+	p.Restart(last)
+	p.Searching, p.step, p.verified = true, 1, last // after a rejection, step back as usual
 }
 
 func (p *Progress) Replied(bytes int) {

@@ -39,6 +39,8 @@ func (p *Progress) do(t *testing.T, event string) {
 		p.Failed()
 	case "installed1":
 		p.Installed(a)
+	case "verify1":
+		p.Verify(a)
 	case "restart1":
 		p.Restart(a)
 	default:
@@ -71,6 +73,24 @@ func TestProgress(t *testing.T) {
 			{"sent 2", "streaming match=6 next=11 inflight=2", false},
 			{"acked 8 2", "streaming match=8 next=11 inflight=1", true},
 			{"acked 10 2", "streaming match=10 next=11 inflight=0", true},
+		}},
+		{"a lost acknowledgement is asked for again", []step{
+			{"restart 4", "probing match=0 next=5 inflight=0", true},
+			{"verify 6", "probing match=0 next=7 inflight=0", true},
+			{"sent 0", "probing match=0 next=7 inflight=1", false},
+			{"failed", "probing match=0 next=7 inflight=0", true},
+			{"sent 0", "probing match=0 next=7 inflight=1", false},
+			{"acked 6 0", "streaming match=6 next=7 inflight=0", true},
+		}},
+		{"a deposed leader's entry is asked for only once", []step{
+			{"restart 4", "probing match=0 next=5 inflight=0", true},
+			{"verify 9", "probing match=0 next=10 inflight=0", true},
+			{"sent 0", "probing match=0 next=10 inflight=1", false},
+			{"rejected 9 9", "probing match=0 next=8 inflight=0", true},
+			{"sent 0", "probing match=0 next=8 inflight=1", false},
+			{"acked 7 0", "streaming match=7 next=8 inflight=0", true},
+			{"failed", "probing match=7 next=8 inflight=0", true},
+			{"verify 9", "probing match=7 next=8 inflight=0", true},
 		}},
 		{"the hint shows where a short log ends", []step{
 			{"sent 0", "probing match=0 next=21 inflight=1", false},
