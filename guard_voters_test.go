@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
@@ -249,18 +251,28 @@ func TestSuspensionDoesNotComeBack(t *testing.T) {
 }
 
 func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
-	for _, omitsIndex := range []bool{false, true} {
+	for _, tt := range []struct {
+		name        string
+		reported    uint64 // the last index in the voter's previous answer to a heartbeat
+		answer      AppendEntriesResponse
+		isConfirmed bool
+	}{
+		{"an earlier answer had an index", 2, AppendEntriesResponse{}, false},
+		{"the first answer has flags", 0, AppendEntriesResponse{Capabilities: WatchesDisk}, false},
+		{"the first answer has the field for the cluster ID", 0, AppendEntriesResponse{Cluster: uint64(clusterid.None)}, false},
+		{"the first answer comes after a new bootstrap", 0, AppendEntriesResponse{LastLog: 1}, false},
+		{"the transport may omit the index", 0, AppendEntriesResponse{}, true},
+	} {
 		n := staged(t, "cluster 3").node("n1").raft
 		l, p := n.leadership, n.leadership.members.peers[0]
-		if omitsIndex {
-			p.health.reportedLastIndex = 0
-		}
+		p.health.reportedLastIndex = tt.reported
 		l.sendHeartbeats()
 		beat := p.heartbeats.take()
-		n.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, beat, &AppendEntriesResponse{Term: l.term, Success: true}, nil})
+		tt.answer.Term, tt.answer.Success = l.term, true
+		n.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, beat, &tt.answer, nil})
 		l.confirmReads()
-		if isConfirmed := l.reads.confirmed >= beat.round; isConfirmed != omitsIndex {
-			t.Errorf("the transport omits the last index: %t; the read is confirmed: %t", omitsIndex, isConfirmed)
+		if isConfirmed := l.reads.confirmed >= beat.round; isConfirmed != tt.isConfirmed {
+			t.Errorf("%s: the read is confirmed: %t", tt.name, isConfirmed)
 		}
 	}
 }

@@ -247,7 +247,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	if p.progress.State != progress.Installing {
 		p.session.resume()
 	}
-	hasLost := l.noteLostEntries(p, p.minExpectedLastIndex(e.heartbeat.had), e.resp.LastLog)
+	hasLost := l.noteLostEntries(p, minExpectedLastIndex(e.heartbeat.had, p.health.reportedLastIndex, e.resp), e.resp.LastLog)
 	if !p.isSuspended() {
 		p.contact.hear(e.heartbeat.sent, e.heartbeat.round)
 		l.promisedBy(p, e.heartbeat.sent, e.resp.Lease)

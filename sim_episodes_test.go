@@ -214,14 +214,11 @@ func (s *sim) deposeUnnoticed() {
 	sv.forgets.term = term
 }
 
-// hearsAll reports whether a leader has just heard from every member, and has had an answer to a
-// heartbeat from each. Even in a settled cluster, a member's answers may still queue behind one that
-// a fault has delayed.
+// hearsAll reports whether a leader has just heard from every member. Even in a settled cluster,
+// a member's answers may still queue behind one that a fault has delayed.
 func (s *sim) hearsAll(sv *simServer) bool {
 	r := sv.node.raft
-	isOverdue := func(p *peer) bool {
-		return r.now.Sub(p.contact.at) > 100*time.Millisecond || p.health.reportedLastIndex == 0
-	}
+	isOverdue := func(p *peer) bool { return r.now.Sub(p.contact.at) > 100*time.Millisecond }
 	return r != nil && r.leadership != nil && !slices.ContainsFunc(r.leadership.members.peers, isOverdue)
 }
 
