@@ -13,7 +13,8 @@ import (
 // because their cluster IDs differ. A lock-out is tolerated only after the following sequence of
 // events. While the cluster runs a version without cluster IDs, the servers that store the ID
 // become a minority. Then all of those servers stop answering or are removed. A new leader then
-// cannot learn the ID, and generates a new one.
+// cannot learn the ID, and generates a new one. Or it finds two IDs, and chooses the one that a removed
+// server does not have.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -66,6 +67,9 @@ func (l *lockOuts) admits(c *call) bool {
 	l.drives[c.from.id], l.drives[c.to.id] = c.from.drive, c.to.drive
 	l.wasMixed = l.wasMixed || c.from.version != version{} || c.to.version != version{}
 	id := tagIn(c.request).ID()
+	if _, isLeaders := c.request.(*raft.AppendEntriesRequest); isLeaders && l.wasMixed && l.seen[id] {
+		l.abandonIDsOfRemoved(id, c.from)
+	}
 	if id == 0 || l.seen[id] {
 		return true
 	}
@@ -78,6 +82,22 @@ func (l *lockOuts) admits(c *call) bool {
 	}
 	l.seen[id] = true
 	return true
+}
+
+// abandonIDsOfRemoved marks the IDs as abandoned that differ from the leader's, and bind only servers
+// outside its configuration.
+func (l *lockOuts) abandonIDsOfRemoved(chosen clusterid.ID, leader *transport) {
+	r := leader.owner.Load()
+	for id := range l.seen {
+		if r == nil || id == chosen || l.abandoned[id] || !l.stillBinds(id) {
+			continue
+		}
+		isBound := func(m raft.Member) bool { return l.drives[m.ID] != nil && l.drives[m.ID].record().Tag.Bound() == id }
+		if !slices.ContainsFunc(r.Status().Members, isBound) {
+			l.abandoned[id] = true
+			l.note(abandonedID, raft.ClusterID(id))
+		}
+	}
 }
 
 // stillBinds reports whether any server is still bound to the cluster ID id, and so refuses other
