@@ -254,7 +254,11 @@ func (s *sim) lastingFaults() {
 	if i := slices.Index(kinds, "loss of entries"); i >= 0 && len(kinds) == 2 && (kinds[1-i] == kinds[i] || kinds[1-i] == "one-way cut") {
 		s.retire(faulty[i])
 	}
-	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
+	patience := 30 * time.Second
+	if slices.Contains(kinds, "loss of entries") {
+		patience += 15 * time.Second // a leader that has missed an acknowledgement waits twice
+	}
+	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(patience) {
 		breakf("a healthy majority commits nothing")
 	}
 	s.separate()
