@@ -61,7 +61,7 @@ func (r *Report) addressOfLeaderIn(s raft.Status) raft.ServerAddress {
 // adviseForwarding returns the advice on a leader that other servers know, but that does not answer.
 func adviseForwarding(leader raft.ServerID, address raft.ServerAddress) string {
 	return fmt.Sprintf("If you reach the servers through tunnels, also forward %s, the address of %s, and name that tunnel. "+
-		"Or name the URL of a server's admin handler", address, leader)
+		"Or name the URL of a server's admin handler, which with HTTPS needs a name from that server's certificate", address, leader)
 }
 
 // adviseOnSilentLeader returns advice if a member follows a leader that has not answered.
