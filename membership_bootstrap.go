@@ -174,7 +174,10 @@ func readLog(logs LogStore, base entryID, logger hclog.Logger, visit func(*Log) 
 	if err != nil {
 		return entryID{}, err
 	}
-	next, _ := storedTerm(logs, base.index+1) // if that entry counts, it is read again below
+	next, err := storedTerm(logs, base.index+1)
+	if err != nil && at == 0 { // otherwise the entry does not count, or is read again below
+		return entryID{}, err
+	}
 	if logbase.JointAt(base.entry(), at, next) == logbase.Contradicts {
 		logger.Warn("ignoring log that contradicts the snapshot", "snapshot", base.String(), "last-index", lastIndex)
 		return base, nil

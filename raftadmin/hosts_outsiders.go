@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/raftadmin/internal/terminal"
 )
 
 // This file tells the named hosts' cluster from other hosts that answer at its members' addresses.
@@ -114,6 +115,10 @@ func runsOn(hosts []hostcall.Answer, r *hostcall.Replica, match func(a, b raft.C
 
 func hasClusterID(h hostcall.Answer) bool {
 	return slices.ContainsFunc(h.Replicas, func(r hostcall.Replica) bool { return r.Status != nil && r.Status.Cluster != 0 })
+}
+
+func (h *hostVerdict) outsiderError() error {
+	return terminal.Errorf("the host at %s seems to belong to another cluster: name an address at which your %s answers", h.Address, h.ID)
 }
 
 // addOutsiders marks the hosts that must not be changed, and says if groups were left out.
