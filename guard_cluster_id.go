@@ -552,10 +552,10 @@ func isOtherCluster(err error) bool { return phrase.IsOtherCluster(err.Error()) 
 // errOtherCluster returns the error for a message between servers of two clusters. It names the
 // receiver by its address and the sender by its server ID, each with its cluster ID.
 func errOtherCluster(receiver ServerAddress, its clusterid.ID, sender ServerID, theirs clusterid.ID) error {
-	return fmt.Errorf(phrase.ServerAt+"%s"+phrase.ItsClusterID+"%v, but %s has %v. %s. "+
+	return fmt.Errorf("the server at %s %s: its cluster ID is %v, but %s has %v. %s. "+
 		"Correct the address, or stop the server that has the wrong data. Only if a member was down while its cluster got a new ID, "+
 		"copy its files and start it once with ClusterIDDisabled, which lets the leader overwrite its data",
-		receiver, ClusterID(its), sender, ClusterID(theirs), keepBothCopies)
+		receiver, otherCluster, ClusterID(its), sender, ClusterID(theirs), keepBothCopies)
 }
 
 // memberWaitTime returns how long a server waits for responses from its cluster's members before it

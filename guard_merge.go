@@ -6,11 +6,7 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
@@ -212,11 +208,11 @@ func (n mergeState) isEquivalent(a, b *Log, isReplaced bool) bool {
 // rule 9). Such a server has no command in its log, and is one of these:
 //
 //   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
-//   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader, or
-//     voteRefusals). The other members have then lost their stores, and have been bootstrapped again,
-//     or the leader was recovered (R48). A server that came through JoinCluster gives way only if its
-//     own term shows a recovery. If the others' leader is gone too, the server does the same for a
-//     listed candidate that has nothing to protect either; see inviteVoter.
+//   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader). The
+//     other members have then lost their stores, and have been bootstrapped again, or the leader
+//     was recovered (R48). A server that came through JoinCluster gives way only if its own term
+//     shows a recovery. If the others' leader is gone too, the server does the same for a listed
+//     candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
 //     snapshot, which counts as possibly uncommitted again (R39), and with it the cluster ID and
 //     the required version.
@@ -274,58 +270,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		// A provisional ID may come from a deposed leader of this cluster.
 		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
 		mayLeave := n.admission.Load() == nil || n.historyGuard.isRecoveredSince(n.log.last)
-		isMember := n.recoveryGuard.listsLeader(from, term, serverRef{}) || n.voteRefusals.keepComingFrom(n.now, from, theirs.ID())
-		return isOther && mayLeave && n.liveLeader() == serverRef{} && isMember
-	}
-}
-
-// voteRefusals holds the voters that refuse this candidate because of its cluster ID. It shows who
-// answers at a listed address, for a member that is listed by its host name but advertises its IP
-// address. A name may later lead elsewhere, so the record ends when the server is no longer a
-// candidate.
-type voteRefusals struct {
-	byVoter map[ServerID]voteRefusal
-}
-
-// voteRefusal is an unbroken run of refusals by one server.
-type voteRefusal struct {
-	addr        ServerAddress // the address that the server advertises
-	cluster     clusterid.ID
-	since, last time.Time
-}
-
-// hear takes the result of a request for a vote or a pre-vote.
-func (v *voteRefusals) hear(now time.Time, voter ServerID, err error) {
-	before := v.byVoter[voter]
-	delete(v.byVoter, voter)
-	if err == nil {
-		return
-	}
-	addr, cluster := phrase.Refuser(err.Error())
-	if cluster == 0 {
-		return
-	}
-	run := voteRefusal{ServerAddress(addr), clusterid.ID(cluster), now, now}
-	if run.addr == before.addr && run.cluster == before.cluster && now.Sub(before.last) <= 2*failurelog.Interval {
-		run.since = before.since
-	}
-	if v.byVoter == nil {
-		v.byVoter = map[ServerID]voteRefusal{}
-	}
-	v.byVoter[voter] = run
-}
-
-// keepComingFrom reports whether a sender with the given cluster ID is the server that keeps refusing
-// the requests for that voter. The times are those of failurelog.Log.Recurring.
-func (v *voteRefusals) keepComingFrom(now time.Time, sender serverRef, cluster clusterid.ID) bool {
-	run := v.byVoter[sender.id]
-	isRecurring := run.last.Sub(run.since) >= failurelog.Lasting && now.Sub(run.last) <= failurelog.Interval
-	return isRecurring && run.addr == sender.addr && run.cluster == cluster
-}
-
-func (v *voteRefusals) changeRole(role RaftState) {
-	if role != Candidate {
-		v.byVoter = nil
+		return isOther && mayLeave && n.liveLeader() == serverRef{} && n.recoveryGuard.listsLeader(from, term, serverRef{})
 	}
 }
 

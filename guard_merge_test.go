@@ -2,13 +2,10 @@ package raft
 
 import (
 	"errors"
-	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -106,38 +103,4 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	if s.run(nil); n1.raft.state != Follower || n1.raft.hardState.term != 3 {
 		t.Errorf("n1 is %v in term %d", n1.raft.state, n1.raft.hardState.term)
 	}
-}
-
-// The voter b is listed by a name, and advertises the address IP. Its cluster has the ID 4.
-func TestVoteRefusalRules(t *testing.T) {
-	checkRules(t, func(in *stepInputs) phrases {
-		var v voteRefusals
-		return phrases{
-			"_ of _ refuses": func(addr ServerAddress, id uint64) {
-				v.hear(in.now, "b", fmt.Errorf("rpc error: %v", errOtherCluster(addr, clusterid.ID(id), "a", 2)))
-			},
-			"b answers":     func() { v.hear(in.now, "b", nil) },
-			"b is silent":   func() { v.hear(in.now, "b", os.ErrDeadlineExceeded) },
-			"campaign anew": func() { v.changeRole(Candidate) },
-			"follow":        func() { v.changeRole(Follower) },
-			"_ at _ of _ is a member": func(sender ServerID, addr ServerAddress, id uint64) bool {
-				return v.keepComingFrom(in.now, serverRef{sender, addr}, clusterid.ID(id))
-			},
-		}
-	}, []rule{
-		{"the refusals must last ten seconds",
-			`IP of 4 refuses; wait 9s; campaign anew; IP of 4 refuses; wait 1s; b at IP of 4 is a member = false;
-			IP of 4 refuses; b at IP of 4 is a member = true`},
-		{"the sender's server ID, address and cluster ID must all match",
-			`IP of 4 refuses; wait 10s; IP of 4 refuses; c at IP of 4 is a member = false;
-			b at other of 4 is a member = false; b at IP of 6 is a member = false`},
-		{"they count for a minute",
-			"IP of 4 refuses; wait 10s; IP of 4 refuses; wait 1m; b at IP of 4 is a member = true; wait 1s; b at IP of 4 is a member = false"},
-		{"a long gap ends the run", "IP of 4 refuses; wait 3m; IP of 4 refuses; b at IP of 4 is a member = false"},
-		{"so does a refusal from another address", "other of 4 refuses; wait 10s; IP of 4 refuses; b at IP of 4 is a member = false"},
-		{"so does one by another cluster", "IP of 6 refuses; wait 10s; IP of 4 refuses; b at IP of 4 is a member = false"},
-		{"so does an answer", "IP of 4 refuses; wait 10s; IP of 4 refuses; b answers; b at IP of 4 is a member = false"},
-		{"so does another failure", "IP of 4 refuses; b is silent; wait 10s; IP of 4 refuses; b at IP of 4 is a member = false"},
-		{"a follower forgets them", "IP of 4 refuses; wait 10s; IP of 4 refuses; follow; b at IP of 4 is a member = false"},
-	})
 }

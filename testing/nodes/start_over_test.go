@@ -3,14 +3,12 @@ package nodes
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -89,87 +87,6 @@ func TestServersWithoutCommandsElectWithoutALeader(t *testing.T) {
 			c.awaitID()
 		})
 	}
-}
-
-// The members are listed under names that lead to the addresses which they advertise.
-func TestServerWithoutCommandsFollowsMembersThatAreListedByName(t *testing.T) {
-	for _, tt := range []struct {
-		name               string
-		hasCommand, isLost bool // isLost: the new cluster's leader stops
-	}{{"a leader", false, false}, {"a candidate", false, true}, {"a command to protect", true, false}} {
-		t.Run(tt.name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
-				pods := namedPods{t: t}
-				defer pods.stop(0, 1, 2)
-				pods.start(0, 1, 2)
-				if time.Sleep(10 * time.Second); tt.hasCommand {
-					pods.must(pods.raft[pods.leader()].Apply([]byte("x"), 0).Error())
-					time.Sleep(time.Second)
-				}
-				pods.stop(0, 1)
-				pods.start(0, 1)
-				if time.Sleep(10 * time.Second); tt.isLost {
-					pods.stop(pods.leader())
-				}
-				pods.connect(0, 1, 2)
-				time.Sleep(time.Minute)
-				if s := pods.raft[2].Status(); (s.Leader.ID == "") != tt.hasCommand {
-					t.Errorf("the server that was not restarted has the status %+v", s)
-				}
-			})
-		})
-	}
-}
-
-// namedPods are three servers that keep their stores in memory, bootstrap from a list of names at
-// each start, and advertise IP addresses.
-type namedPods struct {
-	t     *testing.T
-	raft  [3]*raft.Raft
-	trans [3]*raft.InmemTransport
-}
-
-var podList = raft.Configuration{Servers: []raft.Server{
-	{ID: "a", Address: "a.example:7000"}, {ID: "b", Address: "b.example:7000"}, {ID: "c", Address: "c.example:7000"},
-}}
-
-// start starts some pods, and connects them only to each other.
-func (p *namedPods) start(which ...int) {
-	for _, i := range which {
-		_, p.trans[i] = raft.NewInmemTransport(raft.ServerAddress(fmt.Sprintf("192.0.2.%d:7000", i+1)))
-		conf, store, snaps := raft.DefaultConfig(), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
-		conf.LocalID, conf.LogOutput = podList.Servers[i].ID, io.Discard
-		p.must(raft.BootstrapCluster(conf, store, store, snaps, p.trans[i], podList))
-		r, err := raft.NewRaft(conf, new(rafttest.MockFSM), store, store, snaps, p.trans[i])
-		p.must(err)
-		p.raft[i] = r
-	}
-	p.connect(which...)
-}
-
-func (p *namedPods) connect(which ...int) {
-	for _, from := range which {
-		for _, to := range which {
-			p.trans[from].Connect(podList.Servers[to].Address, p.trans[to])
-		}
-	}
-}
-
-func (p *namedPods) stop(which ...int) {
-	for _, i := range which {
-		p.must(p.raft[i].Shutdown().Error())
-	}
-}
-
-func (p *namedPods) must(err error) {
-	p.t.Helper()
-	if err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-func (p *namedPods) leader() int {
-	return slices.IndexFunc(p.raft[:], func(r *raft.Raft) bool { return r.State() == raft.Leader })
 }
 
 func TestServerWithSomethingToProtectKeepsItsID(t *testing.T) {

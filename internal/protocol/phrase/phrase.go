@@ -8,18 +8,12 @@ package phrase
 
 import (
 	"regexp"
-	"strconv"
 	"strings"
 )
 
 const (
 	// OtherCluster is in every error that refuses a server of another cluster.
 	OtherCluster = "belongs to another cluster"
-
-	// ServerAt and ItsClusterID surround the address of the server that makes such a refusal. Its
-	// cluster ID follows.
-	ServerAt     = "the server at "
-	ItsClusterID = " " + OtherCluster + ": its cluster ID is "
 
 	// NotAdmitted ends the error of a server that waits to be added to a cluster.
 	NotAdmitted = "no cluster has taken it in"
@@ -39,19 +33,6 @@ const (
 
 // IsOtherCluster reports whether a text is or quotes the refusal of a server of another cluster.
 func IsOtherCluster(text string) bool { return strings.Contains(text, OtherCluster) }
-
-var refuser = regexp.MustCompile(`.*` + ServerAt + `(.+?)` + ItsClusterID + `([0-9a-f]{16})`)
-
-// Refuser returns the address and the cluster ID by which a server names itself when it refuses a
-// server of another cluster. It returns zero values for any other text.
-func Refuser(text string) (address string, cluster uint64) {
-	m := refuser.FindStringSubmatch(text)
-	if m == nil {
-		return "", 0
-	}
-	cluster, _ = strconv.ParseUint(m[2], 16, 64) // the pattern admits only valid numbers
-	return m[1], cluster
-}
 
 // IsUnknownKind reports whether a server has refused a request because its release does not know
 // the request's kind.
