@@ -114,9 +114,6 @@ func (n *Transport) mayBeMembers(ctx context.Context, users *tls.Config, id, add
 	if namesServer && isForClients {
 		return true
 	}
-	if isGatewaysDefault := name == "" && id != "" && !namesServer; isGatewaysDefault {
-		return false
-	}
 	if asks, isKnown := n.asksForCertificate(ctx, users, addr, name); isKnown {
 		return asks
 	}

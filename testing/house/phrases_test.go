@@ -21,7 +21,8 @@ var readers = strings.Fields(`
 	raft.isRemoteNoSpaceError raftgroups.faultsOf raftgroups.isRoutine
 	raftadmin.Server.hasLostSnapshot raftadmin.Server.lostLogFileError raftadmin.advisesStart
 	raftadmin.clusterView.describeRefusedVersion raftadmin.hostsReport.readPhrases
-	raftadmin.isLeaderMoving raftadmin.isNetworkError raftadmin.putKeepingFirst raftadmin.readCertificate`)
+	raftadmin.innermostCause raftadmin.isLeaderMoving raftadmin.isNetworkError
+	raftadmin.putKeepingFirst raftadmin.readCertificate`)
 
 // logReader may spell the node's log messages. They are literals in the node too, because the
 // compat suite finds them that way, and keeps them from changing.
