@@ -38,9 +38,9 @@ import (
 // worse. If too few of the others store entries in time, the heartbeats of their majority suffice:
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
 // is not suspended at all. The guard also can't see a loss from before this leader's term, or keep
-// the voter from voting a second time in a term. An empty voter of hashicorp/raft can confirm a stale
-// read if it has never answered this leader's heartbeats; see minExpectedLastIndex. The guard is off
-// with a ProtocolVersion below 3.
+// the voter from voting a second time in a term. An empty voter whose answers have no flags, as
+// with hashicorp/raft, can confirm a stale read if it has never answered this leader's heartbeats; see
+// minExpectedLastIndex. The guard is off with a ProtocolVersion below 3.
 
 // logLoss tracks whether a peer has lost entries that it had acknowledged, and whether the leader
 // sends it nothing for that reason.
@@ -109,10 +109,9 @@ func (p *peer) lastKnownIndex() uint64 {
 // still has the entries up to had. A lower answer shows that the peer has lost entries.
 //
 // A transport may omit the index there, even if it carries the one in acknowledgements. So the result
-// is 0 unless the answer has an index, or fields that this library adds, or the peer's previous
-// answer has reported an index.
+// is 0 unless the answer has an index or flags, or the peer's previous answer has reported an index.
 func minExpectedLastIndex(had, reported uint64, answer *AppendEntriesResponse) uint64 {
-	if reported == 0 && answer.LastLog == 0 && answer.Capabilities == 0 && answer.Cluster == 0 {
+	if reported == 0 && answer.LastLog == 0 && answer.Capabilities == 0 {
 		return 0
 	}
 	return had

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
@@ -259,7 +257,6 @@ func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 	}{
 		{"an earlier answer had an index", 2, AppendEntriesResponse{}, false},
 		{"the first answer has flags", 0, AppendEntriesResponse{Capabilities: WatchesDisk}, false},
-		{"the first answer has the field for the cluster ID", 0, AppendEntriesResponse{Cluster: uint64(clusterid.None)}, false},
 		{"the first answer comes after a new bootstrap", 0, AppendEntriesResponse{LastLog: 1}, false},
 		{"the transport may omit the index", 0, AppendEntriesResponse{}, true},
 	} {
