@@ -140,9 +140,9 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 			unnamed, named  route
 			hellos, failure string
 		}{
-			{"a stopped server behind a default certificate", "b", byDefault, hangsUp, "- b.example", "hung up"},
+			{"a stopped server behind a default certificate", "b", byDefault, hangsUp, "- b.example -", "hung up"},
 			{"the same for an operator", "", byDefault, hangsUp, "- b.example -", "hung up"},
-			{"a stopped server behind an expired default certificate", "b", oldDefault, hangsUp, "- b.example", "hung up"},
+			{"a stopped server behind an expired default certificate", "b", oldDefault, hangsUp, "- b.example -", "hung up"},
 			{"a stopped server behind an alert", "b", alerts, hangsUp, "- b.example", "hung up"},
 			{"a stopped server beside a public site", "b", hangsUp, site, "- b.example b.example", "hung up"},
 			{"a stopped server beside an alert", "b", hangsUp, alerts, "- b.example", "hung up"},

@@ -22,7 +22,7 @@ type excuse struct {
 	margin       float64            // if set, the excuse only widens the margin of a cost by this much
 	isExempt     bool               // the cost needs no gain; see TestNoFurtherExcuseIsExempt
 	reason       string
-	way          string // for a lost write, the row of the manual's tables of such losses
+	way          string // for a lost write, the beginning of its row in the manual's tables of such losses
 }
 
 // hasGained reports whether a run has served its clients clearly better than another library's run

@@ -37,15 +37,15 @@ var excuses = []excuse{
 	},
 	{
 		symptoms: "erased", history: ` (plainnet|fewkeys|hashicorp) `, circumstance: words.BothWrote,
-		reason: "without cluster IDs, nothing shows which of two histories is the older one", way: "Two histories meet without cluster IDs",
+		reason: "without cluster IDs, nothing shows which of two histories is the older one", way: "Two clusters that have both written meet",
 	},
 	{
 		symptoms: "erased", history: `(recoveralone|survive\w*):.* (recover|outlive\w*):`, circumstance: words.StaleLed,
-		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "A recovery includes a server that has led alone",
+		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "After a recovery, a server that has led alone overwrites the others",
 	},
 	{
 		symptoms: "erased", history: `wipe`, circumstance: words.StaleLed,
-		reason: "stale and wiped servers have elected a leader under the last copy's cluster ID", way: "Stale servers outrun a survivor",
+		reason: "stale and wiped servers have elected a leader under the last copy's cluster ID", way: "After a recovery, servers that lack a write elect one of themselves",
 	},
 	{
 		symptoms: "two-leaders", circumstance: words.Refounded,

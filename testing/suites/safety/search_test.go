@@ -257,8 +257,8 @@ func TestManualListsEachExcusedLostWrite(t *testing.T) {
 	}
 	manual := slices.Concat(common, rare)
 	for _, e := range slices.Concat(excuses, knownFaults) {
-		if (strings.Contains(e.symptoms, string(words.LostWrite)) || e.symptoms == string(words.Erased)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way+" |")) {
-			t.Errorf("the manual has no row %q for: %s", e.way, e.reason)
+		if (strings.Contains(e.symptoms, string(words.LostWrite)) || e.symptoms == string(words.Erased)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way)) {
+			t.Errorf("the manual has no row that begins with %q for: %s", e.way, e.reason)
 		}
 	}
 }
