@@ -21,7 +21,7 @@ type baseSearch struct {
 	logs       LogStore       // after choose, an empty one in place of an unfinished copy
 	snaps      *watchedSnapshots
 	unfinished *unfinishedSnapshots
-	hasFSM     bool
+	hasFSM     bool       // the caller has passed an FSM
 	durable    DurableFSM // nil unless the caller has such an FSM
 
 	listed []*SnapshotMeta

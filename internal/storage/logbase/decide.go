@@ -91,7 +91,7 @@ func (v *view) highestBase() (index uint64) {
 func (v *view) isContradicted(s shown) bool {
 	return s.role != pending && v.current.has(func(later shown) bool {
 		isAtOrBelow := later.End.Index == s.End.Index || later.End.Index < s.End.Index && !later.IsDamaged
-		return v.isReached(later) && later.End.Term > s.End.Term && isAtOrBelow
+		return isAtOrBelow && later.End.Term > s.End.Term && v.isReached(later) // the costly test comes last
 	})
 }
 

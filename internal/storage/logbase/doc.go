@@ -25,7 +25,7 @@
 //  4. An FSM that keeps its state is in doubt from before the restore of a listed stray until that
 //     restore has ended. A start then restores a snapshot, or refuses while the stray may be there.
 //     If a start or a rollback sets the FSM back behind another snapshot, the doubt lasts until
-//     the FSM has made one that replaces it.
+//     a start has restored that snapshot, or the FSM has made one that replaces it.
 //
 // # Decisions
 //
@@ -67,7 +67,7 @@
 //
 // If no snapshot is left, the log must do alone. The first of these rules refuses that:
 //
-//	old members  Only that rule passes over a snapshot, so another recovery works ([OldMembers]).
+//	old members  A snapshot lacks only the members of a recovery, which can be repeated ([OldMembers]).
 //	short        A snapshot that works is too short, or the log alone is ([OnlyCopy]).
 //	none works   A snapshot has failed that the log may need, or any in a recovery ([NoneWorks]).
 //	base removed Only a dropped stray is left, and it lacks entries of the log ([BaseRemoved]).
