@@ -10,7 +10,7 @@ import (
 )
 
 // This file tests an FSM that is set back to an older snapshot: by a rollback, while its server writes
-// a newer one, or by a recovery.
+// a newer one, or by a start or a recovery.
 
 // keptJournal keeps its state across crashes. It refuses the snapshot "wrong", and stays as it was then.
 type keptJournal struct{ journal }
@@ -115,6 +115,29 @@ func TestDoubtAfterARollbackEndsWithTheNextSnapshot(t *testing.T) {
 	}
 }
 
+func TestSnapshotWaitsForTheReplayOfARollback(t *testing.T) {
+	for _, steps := range [][]string{{"restore", "snapshot"}, {"snapshot", "restore"}} {
+		s, fsm := newStage(t), new(keptJournal)
+		s.newFSM = func(*simNode) FSM { return fsm }
+		n := s.perform("cluster 1", "lead n1", "apply n1 a", "run", "snapshot n1", "run", "apply n1 b", "run").node("n1")
+		n.disk.hasRevocableSinks, n.holdFSM = true, true
+		s.perform("apply n1 c", "run") // both calls must wait for the FSM
+		var taken *snapshotFuture
+		for _, step := range steps {
+			if step == "snapshot" {
+				taken = n.snapshot()
+			} else {
+				s.do([]string{"restore", "n1", "wrong"})
+			}
+			s.perform("run")
+		}
+		s.perform("release n1", "run")
+		if isDone, err := taken.completed(); !isDone || err != nil || n.raft.log.snapshotEnd != n.raft.log.last {
+			t.Errorf("%q: the snapshot ends at %v, and the log at %v (done: %t, %v)", steps, n.raft.log.snapshotEnd, n.raft.log.last, isDone, err)
+		}
+	}
+}
+
 // A backup that the FSM may yet refuse must not take the place of the snapshot to go back to.
 func TestSnapshotOnTrialIsNotCountedAsRetained(t *testing.T) {
 	d := newOffline()
@@ -144,16 +167,62 @@ func TestFailedRecoveryLeavesAKeptStateAlone(t *testing.T) {
 		"the log begins too late": func(d *offline) error { return d.DeleteRange(1, 3) },
 		"the log lacks an entry":  func(d *offline) error { return d.DeleteRange(4, 4) },
 	} {
-		d, conf, fsm := newOffline(), testConfig(), &linesFSM{lines: strings.Fields("w x y z")}
-		conf.NoSnapshotRestoreOnStart = true
-		d.write(t, 1, 1, "(a b)", "w", "x", "y", "z")
-		d.snapshot(t, 2, 1, "a b", 1, "w")
-		d.snapshot(t, 4, 1, "a b", 1, "w", "x", "y")
+		d, conf := keptServer(t)
+		fsm := &linesFSM{lines: strings.Fields("w x y z last")}
 		d.damage(t, "1-4-")
 		must(t, compact(d))
 		err := RecoverCluster(conf, fsm, d, d, d.snaps(t), addrTransport{}, configOf("a"))
-		if !isNotFound(err) || !strings.Contains(err.Error(), "is damaged") || len(fsm.lines) != 4 {
+		if !isNotFound(err) || !strings.Contains(err.Error(), "is damaged") || len(fsm.lines) != 5 {
 			t.Errorf("%s: the FSM has %q after the error: %v", name, fsm.lines, err)
+		}
+	}
+}
+
+// keptServer is a stopped server with the commands w to z, and snapshots at the indexes 2 and 4.
+func keptServer(t *testing.T) (*offline, *Config) {
+	d, conf := newOffline(), testConfig()
+	conf.NoSnapshotRestoreOnStart = true
+	d.write(t, 1, 1, "(a b)", "w", "x", "y", "z", "last")
+	d.snapshot(t, 2, 1, "a b", 1, "w")
+	d.snapshot(t, 4, 1, "a b", 1, "w", "x", "y")
+	return d, conf
+}
+
+func TestFailedStartLeavesAKeptStateAlone(t *testing.T) {
+	for name, harm := range map[string]func(*offline) error{
+		"the log does not reach back to the older snapshot": func(d *offline) error { d.damage(t, "1-4-"); return d.DeleteRange(1, 3) },
+		"the log lacks an entry after the newest snapshot":  func(d *offline) error { return d.DeleteRange(5, 5) },
+	} {
+		d, conf := keptServer(t)
+		record := optionalSnapshotRecord(d)
+		record.IsInDoubt = true
+		must(t, errors.Join(record.save(d), harm(d)))
+		fsm := &linesFSM{lines: strings.Fields("w x y z last")}
+		_, err := newNode(conf, fsm, d, d, d.snaps(t), addrTransport{})
+		if !errors.Is(err, errLogGap) || !strings.Contains(err.Error(), remedy) || len(fsm.lines) != 5 {
+			t.Errorf("%s: the FSM has %q after the error: %v", name, fsm.lines, err)
+		}
+	}
+}
+
+// crampedFSM has no room to restore a snapshot.
+type crampedFSM struct{ linesFSM }
+
+func (*crampedFSM) Restore(io.ReadCloser) error { return errInjected }
+
+// As is usual, the log no longer reaches back to the older snapshot.
+func TestRecoveryBlamesWhatHasFailedAndNotAWholeLog(t *testing.T) {
+	for _, isKept := range []bool{true, false} {
+		d, conf := keptServer(t)
+		conf.NoSnapshotRestoreOnStart = isKept
+		must(t, d.DeleteRange(1, 3))
+		for cause, err := range map[error]error{
+			errInjected: RecoverCluster(conf, new(crampedFSM), d, d, d.snaps(t), addrTransport{}, configOf("a")),
+			errNoKey:    RecoverCluster(conf, new(linesFSM), d, d, keylessStore{d.snaps(t), "1-4-"}, addrTransport{}, configOf("a")),
+		} {
+			if !errors.Is(err, cause) || isNotFound(err) || !strings.HasPrefix(err.Error(), "failed to restore any of the available snapshots") {
+				t.Errorf("kept: %t, cause: %v; the error is: %v", isKept, cause, err)
+			}
 		}
 	}
 }
