@@ -74,6 +74,65 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	}
 }
 
+// anonymousTransport drops the fields that requests with entries did not have before hashicorp/raft
+// v1.3.7, and names its sender by the address of its listener.
+type anonymousTransport struct {
+	Transport
+	listener ServerAddress
+}
+
+func (anonymousTransport) AppendEntriesPipeline(ServerID, ServerAddress) (AppendPipeline, error) {
+	return nil, ErrPipelineReplicationNotSupported
+}
+
+func (a anonymousTransport) AppendEntries(id ServerID, to ServerAddress, req *AppendEntriesRequest, resp *AppendEntriesResponse) error {
+	time.Sleep(time.Millisecond)
+	err := a.Transport.AppendEntries(id, to, &AppendEntriesRequest{
+		RPCHeader: RPCHeader{ProtocolVersion: req.ProtocolVersion}, Term: req.Term, Leader: []byte(a.listener),
+		PrevLogEntry: req.PrevLogEntry, PrevLogTerm: req.PrevLogTerm, Entries: req.Entries, LeaderCommitIndex: req.LeaderCommitIndex,
+	}, resp)
+	resp.RPCHeader, resp.Cluster = RPCHeader{ProtocolVersion: req.ProtocolVersion}, 0
+	return err
+}
+
+func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
+	ids, addrs := []ServerID{"a", "b"}, []ServerAddress{"a:1", "b:2"}
+	for _, tt := range []struct {
+		listeners []ServerAddress
+		merges    bool
+	}{
+		{addrs, true},
+		{[]ServerAddress{"0.0.0.0:1", "0.0.0.0:2"}, true},
+		{[]ServerAddress{"0.0.0.0:3", "0.0.0.0:2"}, false},
+		{[]ServerAddress{"c:1", "b:2"}, false},
+	} {
+		race.Synctest(t, func(t *testing.T) {
+			var rafts [2]*Raft
+			var transports [2]*InmemTransport
+			for i, id := range ids {
+				conf, store := DefaultConfig(), NewInmemStore()
+				conf.LocalID, conf.Logger = id, nullLogger
+				_, transports[i] = NewInmemTransport(addrs[i])
+				r, err := NewRaft(conf, new(journal), store, store, NewDiscardSnapshotStore(), anonymousTransport{transports[i], tt.listeners[i]})
+				must(t, err)
+				defer func() { must(t, r.Shutdown().Error()) }()
+				must(t, r.BootstrapCluster(Configuration{Servers: []Server{{ID: id, Address: addrs[i]}}}).Error())
+				<-r.LeaderCh()
+				must(t, r.Barrier(0).Error())
+				rafts[i] = r
+			}
+			for i, r := range rafts {
+				transports[i].Connect(addrs[1-i], transports[1-i])
+				r.AddVoter(ids[1-i], addrs[1-i], 0, 0)
+			}
+			time.Sleep(time.Minute)
+			if merged := rafts[1].State() == Follower && rafts[0].Barrier(0).Error() == nil; merged != tt.merges {
+				t.Errorf("with the listeners %q, merged is %t", tt.listeners, merged)
+			}
+		})
+	}
+}
+
 // The leader of a single-server cluster may get a request from another leader of the same term, and
 // then join that leader's cluster. Anyone could send such a request, so the receiver must validate
 // the request first.

@@ -36,6 +36,13 @@ func IsOnlyBound[A ~string](advertised, configured A) bool {
 	return advertised != configured && namesNoHost(string(advertised)) && !namesNoHost(string(configured))
 }
 
+// MayBeAt reports whether a server that advertises one address may be the one at the configured
+// address. Of a listener on every interface, only the port is known.
+func MayBeAt[A ~string](advertised, configured A) bool {
+	_, port, _ := net.SplitHostPort(string(advertised))
+	return advertised == configured || IsOnlyBound(advertised, configured) && strings.HasSuffix(string(configured), ":"+port)
+}
+
 func namesNoHost(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
