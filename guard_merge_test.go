@@ -96,15 +96,16 @@ func (a anonymousTransport) AppendEntries(id ServerID, to ServerAddress, req *Ap
 }
 
 func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
-	ids, addrs := []ServerID{"a", "b"}, []ServerAddress{"a:1", "b:2"}
+	ids, addrs := []ServerID{"a", "b"}, []ServerAddress{"a:1", "b:1"}
 	for _, tt := range []struct {
-		listeners []ServerAddress
-		merges    bool
+		listeners         []ServerAddress
+		haveWrite, merges bool
 	}{
-		{addrs, true},
-		{[]ServerAddress{"0.0.0.0:1", "0.0.0.0:2"}, true},
-		{[]ServerAddress{"0.0.0.0:3", "0.0.0.0:2"}, false},
-		{[]ServerAddress{"c:1", "b:2"}, false},
+		{addrs, false, true},
+		{[]ServerAddress{"0.0.0.0:1", "0.0.0.0:1"}, false, true},
+		{[]ServerAddress{"0.0.0.0:1", "0.0.0.0:1"}, true, false},
+		{[]ServerAddress{"0.0.0.0:3", "0.0.0.0:1"}, false, false},
+		{[]ServerAddress{"c:1", "b:1"}, false, false},
 	} {
 		race.Synctest(t, func(t *testing.T) {
 			var rafts [2]*Raft
@@ -118,7 +119,9 @@ func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
 				defer func() { must(t, r.Shutdown().Error()) }()
 				must(t, r.BootstrapCluster(Configuration{Servers: []Server{{ID: id, Address: addrs[i]}}}).Error())
 				<-r.LeaderCh()
-				must(t, r.Barrier(0).Error())
+				if tt.haveWrite {
+					must(t, r.Apply([]byte(id), 0).Error())
+				}
 				rafts[i] = r
 			}
 			for i, r := range rafts {
@@ -126,8 +129,8 @@ func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
 				r.AddVoter(ids[1-i], addrs[1-i], 0, 0)
 			}
 			time.Sleep(time.Minute)
-			if merged := rafts[1].State() == Follower && rafts[0].Barrier(0).Error() == nil; merged != tt.merges {
-				t.Errorf("with the listeners %q, merged is %t", tt.listeners, merged)
+			if merged := rafts[0].Barrier(0).Error() == nil || rafts[1].Barrier(0).Error() == nil; merged != tt.merges {
+				t.Errorf("%+v: merged is %t", tt, merged)
 			}
 		})
 	}
