@@ -226,3 +226,12 @@ func TestRecoveryBlamesWhatHasFailedAndNotAWholeLog(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveryNamesAMissingEntryBesideAFailedSnapshot(t *testing.T) {
+	d, _ := keptServer(t)
+	must(t, d.DeleteRange(5, 5))
+	err := RecoverCluster(testConfig(), new(linesFSM), d, d, keylessStore{d.snaps(t), "1-4-"}, addrTransport{}, configOf("a"))
+	if !strings.Contains(fmt.Sprint(err), "index 5") {
+		t.Errorf("the error is: %v", err)
+	}
+}
