@@ -66,9 +66,10 @@ var historyKinds = map[string]historyKind{
 type sabotage int
 
 const (
-	noSabotage sabotage = iota
-	withoutIDs          // every server has ClusterIDDisabled
-	mutatedIDs          // a restart changes the cluster ID on a server's disk
+	noSabotage    sabotage = iota
+	withoutIDs             // every server has ClusterIDDisabled
+	mutatedIDs             // a restart changes the cluster ID on a server's disk
+	wrappedStores          // servers in memory hide their InmemStore, so it counts as durable
 )
 
 // historySettings are the options that the seed does not determine. The zero value is valid.

@@ -37,6 +37,8 @@ type site struct {
 	disks   int      // the number of disks so far
 	routes  sync.Map // from a raft.ServerAddress to the *transport that the address leads to
 
+	hasBareStores bool // each StableStore is an InmemStore without the simulated disk around it
+
 	// judge sees every request between the servers, and may block it. It must be set before the
 	// first server starts.
 	judge judge
@@ -204,6 +206,9 @@ func (s *site) start(srv *server) {
 	}
 	conf, logs, stable := s.config(srv), srv.disk.LogStore(), srv.disk.StableStore()
 	fsm, commands, snaps := s.equip(srv, conf)
+	if s.hasBareStores {
+		stable = srv.store
+	}
 	if srv.isOld {
 		stable = earlierKeys{stable}
 	}

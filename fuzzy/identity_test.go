@@ -15,13 +15,13 @@ import (
 
 var (
 	histories = flag.Int("histories", 30, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
-	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, refounded, twins, restores or hosts")
+	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, memory, refounded, twins, restores or hosts")
 )
 
 // TestIdentity runs short random scenarios (histories) that test how servers handle cluster IDs,
 // and machines that share a server ID.
 func TestIdentity(t *testing.T) {
-	for _, name := range []string{"groups", "members", "refounded", "strangers", "twins"} {
+	for _, name := range []string{"groups", "members", "memory", "refounded", "strangers", "twins"} {
 		t.Run(name, func(t *testing.T) { playKind(t, name, *histories/historyKinds[name].cost) })
 	}
 }
@@ -64,8 +64,9 @@ func TestHistorySeed(t *testing.T) {
 	}
 }
 
-// The random scenarios detect two deliberately injected faults: servers that run with
-// ClusterIDDisabled, and a member whose stored cluster ID has changed.
+// The random scenarios detect three deliberately injected faults: servers that run with
+// ClusterIDDisabled, a member whose stored cluster ID has changed, and a voter in memory that
+// does not start over when it is left behind.
 func TestIdentityFinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind     string
@@ -77,6 +78,7 @@ func TestIdentityFinds(t *testing.T) {
 		{"strangers", mutatedIDs, refusedMember},
 		{"groups", withoutIDs, foreignCommand},
 		{"members", mutatedIDs, refusedMember},
+		{"memory", wrappedStores, unsettled},
 	} {
 		t.Run(fmt.Sprintf("%s: %s", tt.kind, tt.property), func(t *testing.T) {
 			const seeds = 200
