@@ -123,6 +123,59 @@ func TestServerWithSomethingToProtectKeepsItsID(t *testing.T) {
 	}
 }
 
+// The servers advertise other addresses than the listed ones, so the new leader is a stranger to
+// the voter that is left behind.
+func TestVoterInMemoryStartsOverWhenItIsLeftBehind(t *testing.T) {
+	for name, tt := range map[string]struct {
+		isWrapped, hasCommand, hasNewMember, reachesOne bool
+		startsOver                                      bool
+	}{
+		"a majority refuses it":       {startsOver: true},
+		"its stable store is wrapped": {isWrapped: true},
+		"it has a command":            {hasCommand: true},
+		"the members have changed":    {hasNewMember: true},
+		"only a minority refuses it":  {reachesOne: true},
+	} {
+		prepare := func(n *node) {
+			n.wire = func(trans raft.Transport) raft.Transport { return named{trans.(endpoint), "ip-of-" + n.addr} }
+			if !tt.isWrapped {
+				n.stable = func(raft.StableStore) raft.StableStore { return &n.disk.InmemStore }
+			}
+		}
+		for _, noPreVote := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, PreVoteDisabled=%t", name, noPreVote), func(t *testing.T) {
+				config := func(c *raft.Config) { c.PreVoteDisabled = noPreVote }
+				bubble(t, options{prepare: prepare, config: config}, func(t *testing.T, c *cluster) {
+					if tt.hasCommand {
+						c.leader().apply("old")
+					}
+					if tt.hasNewMember {
+						c.must(c.leader().AddNonvoter("absent", "addr-absent", 0, 0))
+					}
+					kept := c.nodes[2]
+					id, last := c.awaitID(), kept.LastIndex()
+					lead := c.refound(kept)
+					lead.apply("new")
+					if c.heal(); tt.reachesOne {
+						c.cut(kept, c.others(kept, lead)[0])
+					}
+					if tt.startsOver {
+						c.expect("new")
+						c.expectID(lead.Status().Cluster)
+						lead.stop()
+						c.leader().apply("with its vote")
+						return
+					}
+					time.Sleep(patience)
+					if s := kept.Status(); s.Cluster != id || s.LastIndex != last || s.Leader.ID != "" {
+						t.Errorf("the server had the ID %v and %d entries, and now has the status %+v", id, last, s)
+					}
+				})
+			})
+		}
+	}
+}
+
 // A new cluster has no commands yet, and one of its machines boots on another cluster's disk.
 func TestForeignDiskDoesNotTakeOverAClusterWithoutCommands(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
