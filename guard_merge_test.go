@@ -129,7 +129,7 @@ func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
 				r.AddVoter(ids[1-i], addrs[1-i], 0, 0)
 			}
 			time.Sleep(time.Minute)
-			if merged := rafts[0].Barrier(0).Error() == nil || rafts[1].Barrier(0).Error() == nil; merged != tt.merges {
+			if merged := rafts[0].State() == Follower || rafts[1].State() == Follower; merged != tt.merges {
 				t.Errorf("%+v: merged is %t", tt, merged)
 			}
 		})
