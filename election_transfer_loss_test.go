@@ -1,0 +1,159 @@
+package raft
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestOvertakesTellLossFromAQueue(t *testing.T) {
+	for _, tt := range []struct {
+		about, answers         string // the numbers of the answered heartbeats; a slow one has a tilde
+		areFrequent, continues bool
+	}{
+		{"a healthy line", "1 2 3 4 5 6 7 8 9 10", false, false},
+		{"a queue", "1~ 2~ 3~ 4~ 5~ 6~ 7~ 8~ 9~ 10~", false, false},
+		{"crowded connections", "2~ 1~ 4~ 3~ 6~ 5~ 8~ 7~ 10~ 9~", false, false},
+		{"a few losses", "2 1~ 3 4 5 7 6~ 8 9 11", false, true},
+		{"many losses", "2 1~ 4 6 3~ 8 10 5~", true, true},
+		{"losses that have just ended", "2 4 6 8 10 11", true, false},
+		{"losses of the past", "2 4 6 8 10 11 12 13 14 15 16 17 18 19 20 21 22", false, false},
+	} {
+		var o overtakes
+		for answer := range strings.FieldsSeq(tt.answers) {
+			text, isSlow := strings.CutSuffix(answer, "~")
+			number, _ := strconv.ParseUint(text, 10, 64)
+			o.hear(number, !isSlow)
+		}
+		if o.areFrequent() != tt.areFrequent || o.continues() != tt.continues {
+			t.Errorf("%s: frequent is %t, and continues is %t", tt.about, o.areFrequent(), o.continues())
+		}
+	}
+}
+
+func TestLinkTests(t *testing.T) {
+	const trip = 10 * time.Millisecond
+	ours := askedEvent{resp: &RequestPreVoteResponse{NotLeading: true}}
+	for _, tt := range []struct {
+		about  string
+		nth    int // the probe that gets the following answer
+		took   time.Duration
+		answer askedEvent
+
+		probes, passed int
+		isRepeatedSoon bool
+	}{
+		{"a clean link", 1, trip, ours, linkTestLength, 1, true},
+		{"a slow dial", 1, 50 * trip, ours, linkTestLength, 1, true},
+		{"a lost packet", 7, 21 * trip, ours, 7, 0, true},
+		{"a lost packet at the end", linkTestLength, 21 * trip, ours, linkTestLength, 0, true},
+		{"a server that is down", 1, trip, askedEvent{err: errUnreachable}, 1, 0, true},
+		{"hashicorp/raft", 1, trip, askedEvent{resp: new(RequestPreVoteResponse)}, 1, 0, false},
+		{"hashicorp/raft before v1.7", 1, trip, askedEvent{err: errHangsUpOnPreVote}, 1, 0, false},
+	} {
+		ts := linkTests{stepInputs: &stepInputs{now: simEpoch, stepConfig: DefaultConfig()}}
+		voters := []Server{{ID: "b"}}
+		test, probes := ts.renew(voters)[0], 0
+		for goesOn := true; goesOn; {
+			took, answer := trip, ours
+			if probes++; probes == tt.nth {
+				took, answer = tt.took, tt.answer
+			}
+			ts.now = ts.now.Add(took)
+			goesOn = ts.hear(test, answer)
+		}
+		passed := ts.passed()
+		ts.now = ts.now.Add(10 * time.Second)
+		if isRepeated := len(ts.renew(voters)) > 0; probes != tt.probes || passed != tt.passed || isRepeated != tt.isRepeatedSoon {
+			t.Errorf("%s: %d probes, %d links have passed, and repeated is %t", tt.about, probes, passed, isRepeated)
+		}
+	}
+}
+
+// The leader of five has entries that no follower has got.
+func TestTransferSkipsTheCatchUpOnlyForATargetThatWinsByItsLinks(t *testing.T) {
+	for _, tt := range []struct {
+		followers string // the last indexes of n2 to n5, with a plus for clean links
+		isAsked   bool
+	}{
+		{"2 2 2 2", false},
+		{"2+ 2+ 2+ 2", true},
+		{"2+ 2+ 2 2", false},
+		{"2 2+ 2+ 2+", false},
+		{"2+ 2+ 3+ 2", false},
+		{"2+ 2+ 1+ 3+", true},
+	} {
+		s := staged(t, "cluster 5")
+		n := s.node("n1")
+		n.applyAll("x", "y")
+		for i, report := range strings.Fields(tt.followers) {
+			h := &n.raft.leadership.members.peer(ServerID("n" + strconv.Itoa(i+2))).health
+			h.reportedLastIndex = uint64(report[0] - '0')
+			if strings.HasSuffix(report, "+") {
+				h.reportedFlags |= TestsLinks
+			}
+		}
+		n.transfer("n2")
+		if isAsked := n.raft.leadership.transfer.stage == asked; isAsked != tt.isAsked {
+			t.Errorf("with the followers %s, asked is %t", tt.followers, isAsked)
+		}
+	}
+}
+
+// losePackets is an episode of the simulator. The leader's links delay a third of all messages, as
+// TCP does with a lost packet, and few of its entries arrive.
+func (s *sim) losePackets() {
+	voters := s.voters()
+	lossy := voters[0]
+	for _, sv := range s.servers {
+		s.slowDown(sv)
+	}
+	delay, ordered, refuses := s.delay, s.ordered, s.refuses
+	defer func() { s.delay, s.ordered, s.refuses = delay, ordered, refuses }()
+	s.ordered = func(ServerID, ServerID) bool { return false }
+	s.delay = func(from, to ServerID) time.Duration {
+		if (from == lossy.id || to == lossy.id) && s.rng.IntN(4) == 0 {
+			return delay(from, to) + 200*time.Millisecond
+		}
+		return delay(from, to)
+	}
+	s.refuses = func(to ServerID, cmd any) bool {
+		m, ok := cmd.(*AppendEntriesRequest)
+		return ok && len(m.Entries) > 0 && ServerID(m.ID) == lossy.id && s.rng.IntN(16) > 0 || refuses(to, cmd)
+	}
+	skipsCatchUp := func() bool {
+		if !s.up(lossy) || lossy.node.raft.leadership == nil {
+			return false
+		}
+		l := lossy.node.raft.leadership
+		return l.transfer.stage == asked && l.members.peer(l.transfer.target.ID).progress.Match < l.node.log.last.index
+	}
+	for range 24 {
+		if sv := s.anyLeader(); s.up(sv) {
+			s.read(sv)
+			s.write(sv, func(error) {})
+		}
+		if s.runUntil(250*time.Millisecond, skipsCatchUp) {
+			s.count("handover without a catch-up")
+			if s.rng.IntN(3) == 0 {
+				s.crashBriefly(voters)
+			}
+			s.runFor(250 * time.Millisecond)
+		}
+	}
+}
+
+func TestSuccessorOfALossyLeaderNamesTheCause(t *testing.T) {
+	s := staged(t, "cluster 3")
+	l, successor := s.node("n1").raft.leadership, s.node("n2")
+	req := l.heartbeatFor(l.members.peer("n2"))
+	req.Capabilities |= TestsLinks
+	successor.receive(req, nil, func(any, error) {})
+	s.node("n1").transfer("n2")
+	s.perform("run")
+	r := successor.raft
+	if reason := r.leaderReason(); r.state != Leader || !strings.Contains(reason, "network card of n1") || r.leadership.autoTransfer.isChosen {
+		t.Errorf("n2 is %v, for the reason %q", r.state, reason)
+	}
+}
