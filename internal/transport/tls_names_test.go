@@ -109,6 +109,7 @@ func TestHelloNamesTheHostOnlyIfNeeded(t *testing.T) {
 			{"a gateway with a default server", "b.example:1", "", otherServer, server, "- b.example b.example b.example", ""},
 			{"a silent gateway", "b.example:1", "", isSilent, server, "- b.example b.example", ""},
 			{"a silent server that shares its port", "b.example:1", "", isSilent, https, "- b.example -", "deadline"},
+			{"a paused server behind a gateway", "b.example:1", "", hangsUp, isSilent, "- b.example - b.example - b.example", "deadline"},
 			{"a lost connection to a shared port", "b.example:1", "", hangsUp, https, "- b.example - b.example - b.example", "want a string"},
 			{"the service's name", "b.example:1", "kv", hangsUp, hangsUp, "kv kv kv", "hung up"},
 			{"an IP address", "10.0.0.1:1", "", hangsUp, server, "- - -", "hung up"},
