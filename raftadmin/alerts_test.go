@@ -113,7 +113,7 @@ func (c cluster) scrape() (scraped []string) {
 }
 
 // alertTest returns a test for promtool. In it the metrics of a cluster stay the same for four
-// hours, after which the given alert must fire, or none if that is empty.
+// hours, after which the given alert must fire, or none if that is empty. "no NAME" must not fire.
 func alertTest(name string, scraped []string, alert string) string {
 	text := fmt.Sprintf("  - name: %s\n    interval: 4m\n    input_series:\n", name)
 	for instance, samples := range scraped {
@@ -127,6 +127,8 @@ func alertTest(name string, scraped []string, alert string) string {
 	expr := `count(ALERTS{alertname="` + alert + `",alertstate="firing"}) > bool 0`
 	if alert == "" {
 		expr = "absent(ALERTS)"
+	} else if name, isQuiet := strings.CutPrefix(alert, "no "); isQuiet {
+		expr = `absent(count(ALERTS{alertname="` + name + `"}))`
 	}
 	return text + fmt.Sprintf("    promql_expr_test:\n      - {expr: '%s', eval_time: 4h, exp_samples: [{labels: '{}', value: 1}]}\n", expr)
 }
@@ -256,6 +258,12 @@ func TestAlertRules(t *testing.T) {
 	addScraped("a stopped group", host(raftgroups.Status{Running: 1, Leading: 1, Stopped: []string{"g2"}}), "RaftGroupsStopped")
 	addScraped("the CA of a host without groups", host(raftgroups.Status{Certificate: &raft.Certificate{Warning: "expires"}}), "RaftCertificateExpires")
 	addScraped("a group in an election", host(raftgroups.Status{Running: 1, Leaderless: []string{"g1"}}), "")
+	inTouch := host(raftgroups.Status{Running: 2, Leading: 1})[0]
+	leaderless := "up 1\n" + hostMetricsText(&raftgroups.Status{Running: 2, Leaderless: []string{"g1"}}, groupSummary{stalled: 1})
+	addScraped("a host that is cut off", []string{inTouch, inTouch, leaderless}, "RaftWritesStalled")
+	addScraped("the other hosts have leaders", []string{inTouch, inTouch, leaderless}, "no RaftNoLeader")
+	addScraped("a group without a quorum", []string{inTouch, leaderless, "up 0\n"}, "RaftWritesStalled")
+	addScraped("no host has a leader", []string{leaderless, leaderless, "up 0\n"}, "RaftNoLeader")
 	for c := range (health.All &^ health.Preferences).Each() {
 		all, alert := alerting(c)
 		add(c.String(), all, alert)
