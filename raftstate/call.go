@@ -52,6 +52,9 @@ const maxKeySize = 1024
 // that key, an equal command gets the first call's result or rejection, and is not applied again. A
 // different command is rejected with [ErrKeyReused]. A key of another length is rejected too.
 //
+// keep must exceed the time for which clients retry plus the longest that a call may wait, as on a
+// server that is cut off. A repetition that waits beyond it is applied again.
+//
 // If the command itself was rejected, a client needs a new key to try again. After ErrKeyReused the
 // first command may have taken effect, so a new key can apply a request twice. To replace a command
 // while its keys are in use, follow "Replace a command" in docs/guides/raftstate-upgrades.md.

@@ -1,0 +1,167 @@
+package raftadmin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft/raftadmin/internal/words"
+)
+
+// This file makes one verdict of the reports of several URLs, and chooses the URL for a command. A
+// server in trouble is often the quickest to answer, so neither goes by who answers first.
+
+// handlerReport is what one URL has answered.
+type handlerReport struct {
+	Report
+	handler *url.URL
+	err     error
+}
+
+// report returns the report of the URL that knows most. If other URLs know of servers that this one
+// lacks, or show a conflict such as two leaders or two clusters, it judges all their answers
+// together. That is not the rule, because a handler's own report also compares the clocks.
+func (c *httpClient) report(patience time.Duration) (Report, error) {
+	answered, err := c.fetchReports(patience)
+	if err != nil {
+		return Report{}, err
+	}
+	slices.SortFunc(answered, knowsMore)
+	var reports []Report
+	c.answering = nil
+	for _, a := range answered {
+		reports, c.answering = append(reports, a.Report), append(c.answering, a.handler)
+	}
+	r := reports[max(0, slices.IndexFunc(reports, func(r Report) bool { return r.Conflict != "" }))]
+	switch all := judge(answersIn(reports), r.At); {
+	case all.Conflict != "":
+		c.opts.addRaftFlagsTo(all.Advice)
+		return all, nil
+	case r.Conflict != "":
+		return r, nil
+	case all.countStatuses() > r.countStatuses():
+		all.addFlags(words.FlagText("group", c.opts.group))
+		r = all
+	}
+	c.adviseByURL(r.Advice)
+	return r, nil
+}
+
+// fetchReports asks all URLs at once. Once a report has the status of every member, the others get
+// only patience. Until then each gets its full time, since it may be that of the missing member.
+func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerReport, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	results := make(chan handlerReport, len(c.handlers))
+	for _, handler := range c.handlers {
+		go func() {
+			report, err := c.fetchReport(ctx, handler)
+			results <- handlerReport{report, handler, err}
+		}()
+	}
+	patient, stop := c.distance.withTimeout(ctx, patience)
+	defer stop()
+	for range c.handlers {
+		switch r := <-results; {
+		case errors.Is(r.err, errHosts) && len(answered) == 0:
+			return nil, errHosts
+		case r.err != nil:
+			err = errors.Join(err, r.err)
+		default:
+			answered = append(answered, r)
+			if r.leader() != nil && r.countStatuses() == len(r.Servers) {
+				context.AfterFunc(patient, cancel)
+			}
+		}
+	}
+	if len(answered) == 0 {
+		return nil, err
+	}
+	return answered, nil
+}
+
+// countStatuses returns how many members have reported their status.
+func (r *Report) countStatuses() (count int) {
+	for _, s := range r.Servers {
+		if s.Status != nil {
+			count++
+		}
+	}
+	return count
+}
+
+// knowsMore orders reports by their leader's term, and then by how much they say.
+func knowsMore(a, b handlerReport) int {
+	term := func(r handlerReport) uint64 {
+		if leader := r.leader(); leader != nil {
+			return leader.Status.Term
+		}
+		return 0
+	}
+	return cmp.Or(cmp.Compare(term(b), term(a)), cmp.Compare(b.countStatuses(), a.countStatuses()),
+		cmp.Compare(len(b.Advice), len(a.Advice)), cmp.Compare(a.handler.String(), b.handler.String()))
+}
+
+// --- The URL for a command
+
+// urlTest asks a handler about its own server, by a route that all releases serve. A report can't
+// do that, because it does not say which server has made it.
+type urlTest struct{ route, sign string }
+
+var (
+	// A server may report on its cluster although it is cut off, was removed, or hangs.
+	isReady = urlTest{"ready", "ready\n"}
+	leads   = urlTest{"metrics", "\nraft_is_leader 1\n"}
+)
+
+// chooseURL returns a handler that passes all tests of the first choice that any passes. If there
+// is none, it returns the first handler.
+func (c *httpClient) chooseURL(handlers []*url.URL, choices ...[]urlTest) *url.URL {
+	if len(handlers) > 1 {
+		for _, tests := range choices {
+			if found := c.findURL(handlers, tests...); found != nil {
+				return found
+			}
+		}
+	}
+	return handlers[0]
+}
+
+// workingURL returns the URL of a server that is ready, or else that of the leader.
+func (c *httpClient) workingURL() *url.URL {
+	return c.chooseURL(c.answering, []urlTest{isReady}, []urlTest{leads})
+}
+
+// leaderURL is like workingURL, but prefers the leader among the servers that are ready.
+func (c *httpClient) leaderURL() *url.URL {
+	return c.chooseURL(c.answering, []urlTest{leads, isReady}, []urlTest{isReady}, []urlTest{leads})
+}
+
+// findURL returns the first handler to pass all tests, or nil.
+func (c *httpClient) findURL(handlers []*url.URL, tests ...urlTest) *url.URL {
+	ctx, cancel := c.distance.withTimeout(context.Background(), statusTimeout)
+	defer cancel()
+	found := make(chan *url.URL, len(handlers))
+	for _, handler := range handlers {
+		go func() {
+			if slices.ContainsFunc(tests, func(test urlTest) bool {
+				text, _ := c.send(ctx, http.MethodGet, handler.JoinPath(test.route), nil) // an error has no text
+				return !bytes.Contains(text, []byte(test.sign))
+			}) {
+				handler = nil
+			}
+			found <- handler
+		}()
+	}
+	for range handlers {
+		if handler := <-found; handler != nil {
+			return handler
+		}
+	}
+	return nil
+}
