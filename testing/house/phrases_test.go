@@ -16,7 +16,7 @@ import (
 // value. They must name the phrase that they share with its writer. Other code asks the value.
 var readers = strings.Fields(`
 	compare.absenceOf health.IsStarting hostcall.AreHosts transport.refused
-	phrase.IsOtherCluster phrase.IsUnknownKind phrase.handshakeEnds vfs.WithUnreadableAdvice
+	phrase.HasAddedReplica phrase.IsOtherCluster phrase.IsUnknownKind phrase.handshakeEnds vfs.WithUnreadableAdvice
 	raft.classifyRefusal raft.forwarding.rejectCommand raft.forwarding.settleCommands raft.isApartUntilAdded
 	raft.isRemoteNoSpaceError raftgroups.faultsOf raftgroups.isRoutine
 	raftadmin.Server.hasLostSnapshot raftadmin.Server.lostLogFileError raftadmin.advisesStart

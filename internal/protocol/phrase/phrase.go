@@ -21,6 +21,9 @@ const (
 	// UnknownKind is in the refusal of a forwarded request whose kind is newer than the server.
 	UnknownKind = "which this version does not know"
 
+	// StaysNonvoter ends the error of AddServer for a read replica.
+	StaysNonvoter = "is a non-voter, because it runs with JoinAsNonvoter"
+
 	// NoBatch is the error with which a host refuses any other request to its group for heartbeats.
 	NoBatch = "the request is no batch of heartbeats"
 
@@ -37,6 +40,9 @@ func IsOtherCluster(text string) bool { return strings.Contains(text, OtherClust
 // IsUnknownKind reports whether a server has refused a request because its release does not know
 // the request's kind.
 func IsUnknownKind(err error) bool { return strings.Contains(err.Error(), UnknownKind) }
+
+// HasAddedReplica reports whether AddServer has added a read replica, and so has given it no vote.
+func HasAddedReplica(err error) bool { return strings.Contains(err.Error(), StaysNonvoter) }
 
 var handshakeEnds = regexp.MustCompile(`^(.+?) and (.+?) ` + HandshakeFailed)
 
