@@ -54,7 +54,7 @@ func TestLinkTests(t *testing.T) {
 	} {
 		ts := linkTests{stepInputs: &stepInputs{now: simEpoch, stepConfig: DefaultConfig()}}
 		voters := []Server{{ID: "b"}}
-		test, probes := ts.renew(voters)[0], 0
+		test, probes := ts.renew(1, voters)[0], 0
 		for goesOn := true; goesOn; {
 			took, answer := trip, ours
 			if probes++; probes == tt.nth {
@@ -65,7 +65,7 @@ func TestLinkTests(t *testing.T) {
 		}
 		passed := ts.passed()
 		ts.now = ts.now.Add(10 * time.Second)
-		if isRepeated := len(ts.renew(voters)) > 0; probes != tt.probes || passed != tt.passed || isRepeated != tt.isRepeatedSoon {
+		if isRepeated := len(ts.renew(1, voters)) > 0; probes != tt.probes || passed != tt.passed || isRepeated != tt.isRepeatedSoon {
 			t.Errorf("%s: %d probes, %d links have passed, and repeated is %t", tt.about, probes, passed, isRepeated)
 		}
 	}
@@ -144,16 +144,38 @@ func (s *sim) losePackets() {
 	}
 }
 
+// If the fault has ended a while ago, the transfer is a caller's, and no card is to blame.
 func TestSuccessorOfALossyLeaderNamesTheCause(t *testing.T) {
+	for _, hasEnded := range []bool{false, true} {
+		s := staged(t, "cluster 3")
+		r := s.node("n2").raft
+		r.linkTests.blame("n1")
+		if hasEnded {
+			r.linkTests.blamedAt = r.now.Add(-2 * r.conf().HeartbeatTimeout)
+		}
+		s.node("n1").transfer("n2")
+		s.perform("run")
+		if reason := r.leaderReason(); r.state != Leader || strings.Contains(reason, "network card of n1") == hasEnded || r.leadership.autoTransfer.isChosen != hasEnded {
+			t.Errorf("ended: %t; n2 is %v, for the reason %q", hasEnded, r.state, reason)
+		}
+	}
+}
+
+func TestLeadershipReturnsToALossyServerOnlyOnceItIsMended(t *testing.T) {
 	s := staged(t, "cluster 3")
-	l, successor := s.node("n1").raft.leadership, s.node("n2")
-	req := l.heartbeatFor(l.members.peer("n2"))
-	req.Capabilities |= TestsLinks
-	successor.receive(req, nil, func(any, error) {})
+	s.node("n2").raft.linkTests.blame("n1")
 	s.node("n1").transfer("n2")
-	s.perform("run")
-	r := successor.raft
-	if reason := r.leaderReason(); r.state != Leader || !strings.Contains(reason, "network card of n1") || r.leadership.autoTransfer.isChosen {
-		t.Errorf("n2 is %v, for the reason %q", r.state, reason)
+	l := s.perform("run").node("n2").raft.leadership
+	former, other := l.members.peer("n1"), l.members.peer("n3")
+	if !l.autoTransfer.isStillLossy(former) || l.autoTransfer.isStillLossy(other) {
+		t.Error("a new leader must shun the lossy server, and no other")
+	}
+	for _, step := range []uint64{2, 1} { // at first, every other heartbeat gets lost
+		for range 64 {
+			former.overtakes.hear(former.overtakes.newest+step, true)
+		}
+		if isLossy := l.autoTransfer.isStillLossy(former); isLossy != (step == 2) {
+			t.Errorf("after one answer in %d, lossy is %t", step, isLossy)
+		}
 	}
 }
