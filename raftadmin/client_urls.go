@@ -5,11 +5,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
@@ -109,14 +111,19 @@ func knowsMore(a, b handlerReport) int {
 
 // --- The URL for a command
 
-// urlTest asks a handler about its own server, by a route that all releases serve. A report can't
-// do that, because it does not say which server has made it.
-type urlTest struct{ route, sign string }
+// urlTest asks a handler about its own server. A report can't do that, because it does not say which
+// server has made it.
+type urlTest struct {
+	route, sign string
+	isWanted    bool // the answer must have the sign, and otherwise lack it
+}
 
 var (
 	// A server may report on its cluster although it is cut off, was removed, or hangs.
-	isReady = urlTest{"ready", "ready\n"}
-	leads   = urlTest{"metrics", "\nraft_is_leader 1\n"}
+	isReady     = urlTest{"ready", "ready\n", true}
+	leads       = urlTest{"metrics", "\nraft_is_leader 1\n", true}
+	votes       = urlTest{"metrics", "\nraft_is_voter 0\n", false} // earlier releases don't tell
+	doesNotHang = urlTest{"metrics", fmt.Sprintf("\nraft_condition{condition=%q} 1\n", health.FSMHangs), false}
 )
 
 // chooseURL returns a handler that passes all tests of the first choice that any passes. If there
@@ -137,9 +144,10 @@ func (c *httpClient) workingURL() *url.URL {
 	return c.chooseURL(c.answering, []urlTest{isReady}, []urlTest{leads})
 }
 
-// leaderURL is like workingURL, but prefers the leader among the servers that are ready.
+// leaderURL returns the URL of the leader, or of a voter that can take over if the leader hangs or
+// is not named.
 func (c *httpClient) leaderURL() *url.URL {
-	return c.chooseURL(c.answering, []urlTest{leads, isReady}, []urlTest{isReady}, []urlTest{leads})
+	return c.chooseURL(c.answering, []urlTest{leads, doesNotHang}, []urlTest{votes, isReady}, []urlTest{leads})
 }
 
 // findURL returns the first handler to pass all tests, or nil.
@@ -150,8 +158,8 @@ func (c *httpClient) findURL(handlers []*url.URL, tests ...urlTest) *url.URL {
 	for _, handler := range handlers {
 		go func() {
 			if slices.ContainsFunc(tests, func(test urlTest) bool {
-				text, _ := c.send(ctx, http.MethodGet, handler.JoinPath(test.route), nil) // an error has no text
-				return !bytes.Contains(text, []byte(test.sign))
+				text, err := c.send(ctx, http.MethodGet, handler.JoinPath(test.route), nil)
+				return err != nil || bytes.Contains(text, []byte(test.sign)) != test.isWanted
 			}) {
 				handler = nil
 			}

@@ -199,12 +199,13 @@ func TestVerdictIsTheSameHoweverTheServersAreNamed(t *testing.T) {
 						exit, text := s.ask(byURL, ids, command("status")...)
 						summaries = append(summaries, summary(text))
 						isSame := summary(text) == summary(want) || areAllGroups && tt.whyOtherWords != ""
-						if exit != wantExit || !isSame || summary(text) != summaries[0] || strings.Contains(text, "Start ") != strings.Contains(want, "Start ") {
+						if exit != wantExit || !isSame || summary(text) != summaries[0] || blamesProcess(text) != blamesProcess(want) {
 							t.Errorf("by the URLs of %v, with exit status %d:\n%s\nby addresses, with %d:\n%s", ids, exit, text, wantExit, want)
 						}
-						wantCheck, _ := s.ask(byAddress, ids, command("status", "-restart", last[0])...)
-						if exit, text := s.ask(byURL, ids, command("status", "-restart", last[0])...); exit != wantCheck || strings.Contains(text, "does not run") {
-							t.Errorf("the restart check by the URLs of %v exits with %d, and with %d by addresses:\n%s", ids, exit, wantCheck, text)
+						check := command("status", "-restart", last[0])
+						wantExit, want := s.ask(byAddress, ids, check...)
+						if exit, text := s.ask(byURL, ids, check...); exit != wantExit || blamesProcess(text) != blamesProcess(want) {
+							t.Errorf("the restart check by the URLs of %v exits with %d:\n%s\nby addresses, with %d:\n%s", ids, exit, text, wantExit, want)
 						}
 					}
 					if wantExit == 2 {
@@ -213,7 +214,10 @@ func TestVerdictIsTheSameHoweverTheServersAreNamed(t *testing.T) {
 					backup := filepath.Join(t.TempDir(), "backup")
 					changes := [][]string{{"backup", backup}, {"restore", "-yes", backup}, {"transfer", last[0]}}
 					if areAllGroups {
-						changes = changes[:1]
+						changes = changes[:2]
+					}
+					if len(s.machines[last[0]].node.Status().Members) == len(troubledIDs) {
+						changes = append(changes, []string{"remove", "-yes", victim})
 					}
 					for _, words := range changes {
 						if exit, text := s.ask(byURL, first, command(words...)...); exit != 0 {
@@ -223,6 +227,32 @@ func TestVerdictIsTheSameHoweverTheServersAreNamed(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func blamesProcess(text string) bool {
+	return strings.Contains(text, "Start ") || strings.Contains(text, "does not run")
+}
+
+func TestRestoreByURLPassesANonvoter(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newTroubledSite(t, false)
+		roles, backup := s.roles(), filepath.Join(t.TempDir(), "backup")
+		must(t, s.machines[roles[0]].node.DemoteVoter(raft.ServerID(roles[1]), 0, 0).Error())
+		for _, args := range [][]string{{"backup", backup}, {"restore", "-yes", backup}} {
+			if exit, text := s.ask("http://%s/raft/", roles[1:], args...); exit != 0 {
+				t.Errorf("%s exits with %d:\n%s", args[0], exit, text)
+			}
+		}
+	})
+}
+
+// The server's own report lists no members.
+func TestEmptyServerThatIsCutOffCountsAsRunning(t *testing.T) {
+	empty := judge([]statusAnswer{{address: "10.0.0.1:7000", status: &raft.Status{ID: "n1", Address: "10.0.0.1:7000"}}}, now)
+	all := judge(answersIn([]Report{judge(healthy(3).dead(1), now), empty}), now)
+	if advice := strings.Join(all.Advice, "\n"); all.countStatuses() != 3 || blamesProcess(advice) {
+		t.Errorf("the advice is:\n%s", advice)
 	}
 }
 

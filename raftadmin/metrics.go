@@ -39,6 +39,9 @@ func metrics() []metric {
 		{"raft_members", "The number of servers in this server's latest configuration.", func(s *raft.Status) (float64, bool) {
 			return float64(len(s.Members)), len(s.Members) > 0
 		}},
+		{"raft_is_voter", "1 if this server is a voter in its latest configuration.", func(s *raft.Status) (float64, bool) {
+			return number(slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Voter })), true
+		}},
 		{"raft_voters", "The number of voters in this server's latest configuration.", func(s *raft.Status) (voters float64, isKnown bool) {
 			for _, m := range s.Members {
 				voters += number(m.Voter)

@@ -23,9 +23,9 @@ const (
 // startAgain returns the words with which every release begins its advice on a silent host.
 func startAgain(id raft.ServerID) string { return fmt.Sprintf("Start %s again", id) }
 
-// advisesStart reports whether a line of a report's advice says to start a host.
+// advisesStart reports whether a line of a report's advice, or a refusal, says to start a host.
 func advisesStart(line string, id raft.ServerID) bool {
-	return strings.HasPrefix(plainAdvice([]string{line})[0], startAgain(id))
+	return strings.Contains(plainAdvice([]string{line})[0], startAgain(id))
 }
 
 // readPhrases completes a report that was decoded from JSON.
