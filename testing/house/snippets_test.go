@@ -11,7 +11,6 @@ import (
 // them all.
 var snippetSources = []string{
 	"examples/counter/*.go",
-	"raftnode/replica_test.go",
 	"raftstate/internal/recipes/*.go",
 	"testing/nodes/discovery_test.go",
 	"testing/nodes/manual_test.go",
