@@ -98,17 +98,24 @@ func (d *deployment) replaceMachine(id, host string) {
 // recoverFromStep follows the recovery from a lost quorum, from the step with that number on.
 func (d *deployment) recoverFromStep(first int) {
 	d.t.Helper()
+	const target = "lost-quorum.md#recover-from-the-survivors"
 	const updateLists = "members.md#update-the-lists-of-servers"
-	steps := stepNumber.Split(manualSection(d.t, "lost-quorum.md#recover-from-the-survivors"), -1)
+	steps := stepNumber.Split(manualSection(d.t, target), -1)
 	for _, step := range steps[first:] {
 		switch {
 		case strings.Contains(step, "```sh"):
 			d.run(blocksIn(step)[0].commands)
 		case strings.HasPrefix(step, "Repeat `raftctl status"):
+			servers := len(strings.Fields(d.run("ids")))
 			d.await("all servers to be up to date", func() bool {
 				out, err := d.shell("raftctl status $(addresses)")
-				return err == nil && strings.Count(out, "up to date\n") == len(firstServers)
+				return err == nil && strings.Count(out, "  up to date") == servers
 			})
+		case strings.Contains(step, "raftctl demote"):
+			if _, err := d.shell("grep -qsx $survivor replicas"); err == nil {
+				d.awaitStatus("raftctl demote")
+				d.run(inlineCommands(d.t, target, "raftctl demote[^`]*")[0])
+			}
 		case strings.Contains(step, updateLists):
 			d.follow(procedure(d.t, updateLists)...)
 		}

@@ -87,7 +87,8 @@ var variableParts = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|\w{3} +\d+ \d\d:\d\d:\d\d \d{4}|\d{8}-\d{6}-\d+|@\[[\d.]+\]`), "TIME"},
 	{regexp.MustCompile(`\b[\d.]+ (bytes|kB)\b`), "SIZE"},
 	{regexp.MustCompile(`\b(entry|term) \d+`), "$1 N"},
-	{regexp.MustCompile(`\b[0-9a-f]{16}\b|\b(n\d|` + strings.Join([]string{n1, n2, n3, n4, n5}, "|") + `)\b`), "ID"},
+	{regexp.MustCompile(`\b[0-9a-f]{16}\b|\b([nr]\d|` + strings.Join([]string{n1, n2, n3, n4, n5}, "|") + `)\b`), "ID"},
+	{regexp.MustCompile(`(ID, )+`), "ID, "},
 	{regexp.MustCompile(`\b(\d+\.0\.0\.\d+|localhost):\d+`), "ADDRESS"},
 	{regexp.MustCompile(`[ \t]+`), " "},
 }

@@ -31,7 +31,7 @@ import (
 //   - sleep lasts 0.1 s. Prometheus and Alertmanager wait for less time too, see fasterAlerts
 //     and pageSooner.
 
-// These are the IDs of the servers that the manual calls n1 to n5.
+// These are the IDs of the servers that the manual calls n1 to n5. Its r1 has the ID of n4.
 const n1, n2, n3, n4, n5 = "alder", "birch", "cedar", "hazel", "larch"
 
 // A server moves to this machine.
@@ -44,7 +44,7 @@ var (
 
 	// choice matches the lines that a reader edits: the list of servers, and plain assignments.
 	choice     = regexp.MustCompile(`(?m)^(printf .* > servers|(\w+=[\w.@=]+ ?)+)$`)
-	ownChoices = strings.NewReplacer("n1", n1, "n2", n2, "n3", n3, "n4", n4, "n5", n5,
+	ownChoices = strings.NewReplacer("n1", n1, "n2", n2, "n3", n3, "n4", n4, "n5", n5, "r1", n4,
 		"10.0.0.1", firstHosts[n1], "10.0.0.2", firstHosts[n2], "10.0.0.3", firstHosts[n3], "10.0.0.4", firstHosts[n4],
 		"10.0.0.5", firstHosts[n5], "10.0.0.6", spareHost, "10.0.0.9", "127.0.0.1", "RaftServerStaysDown", "RaftNoLeader")
 )
@@ -160,7 +160,7 @@ func (d *deployment) command(ctx context.Context, machine string, env []string, 
 }
 
 var (
-	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\bn\d\b`)
+	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\b[nr]\d\b`)
 
 	// dryRun matches a command that exits with 2 because it lacks -yes.
 	dryRun = regexp.MustCompile(`(?m)^raftctl restore [^-].*$`)
