@@ -110,7 +110,11 @@ func (s *service) join(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	return s.changed(w, s.node.AddServer(ctx, m.ID, m.RaftAddr))
+	err := s.node.AddServer(ctx, m.ID, m.RaftAddr)
+	if errors.Is(err, raft.ErrStaysNonvoter) {
+		err = nil
+	}
+	return s.changed(w, err)
 }
 
 // leave serves DELETE /cluster/{id}.

@@ -49,6 +49,7 @@ var libraryErrors = map[string]error{
 	"ErrPipelineShutdown":                raft.ErrPipelineShutdown,
 	"ErrRaftShutdown":                    raft.ErrRaftShutdown,
 	"ErrRemoved":                         raft.ErrRemoved,
+	"ErrStaysNonvoter":                   raft.ErrStaysNonvoter,
 	"ErrTransportShutdown":               raft.ErrTransportShutdown,
 	"ErrUnsupportedProtocol":             raft.ErrUnsupportedProtocol,
 	"StoreError":                         &raft.StoreError{Op: "store", Err: errors.New("disk full")},
