@@ -71,6 +71,8 @@ func TestHandler(t *testing.T) {
 		{open, "POST /raft/members?remove=n1", nil, me, 400, "add=ID&address=ADDRESS"},
 		{open, "POST /raft/members", url.Values{"add": {"n2"}}, me, 400, "add=ID&address=ADDRESS"},
 		{open, "POST /raft/members", url.Values{"add": {"n2"}, "address": {"x"}, "remove": {"n3"}}, me, 400, "add=ID&address=ADDRESS"},
+		{open, "POST /raft/members", url.Values{"demote": {"n2"}}, nil, 403, "the token is wrong"},
+		{open, "POST /raft/members", url.Values{"demote": {"n2"}, "remove": {"n3"}}, me, 400, "demote=ID"},
 		{open, "POST /raft/members", url.Values{"remove": {strings.Repeat("n", maxForm)}}, me, 400, "too large"},
 		{open, "POST /raft/transfer", url.Values{"id": {"n2"}}, me, 409, ""},
 		{open, "POST /raft/transfer", url.Values{"to": {"n2"}}, me, 400, "id=ID"},

@@ -213,7 +213,7 @@ func TestTwoRealClusters(t *testing.T) {
 		must(t, err)
 		nodes = append(nodes, node)
 	}
-	for _, args := range [][]string{{"remove", "n1"}, {"transfer", "n1"}, {"add", "n3", child.FreeAddrs(t, 1)[0]}} {
+	for _, args := range [][]string{{"remove", "n1"}, {"demote", "n1"}, {"transfer", "n1"}, {"add", "n3", child.FreeAddrs(t, 1)[0]}} {
 		if exit, text := raftctl(append(args, addresses...)...); exit != 2 || !strings.Contains(text, "nothing was changed") {
 			t.Errorf("%q: exit status %d: %s", args, exit, text)
 		}

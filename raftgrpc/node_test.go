@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/protocol/phrase"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgrpc"
 	"github.com/hashicorp/raft/testing/rafttest"
 	"google.golang.org/grpc"
@@ -29,6 +30,8 @@ type server struct {
 	addr  raft.ServerAddress
 	logs  *raft.InmemStore
 	snaps *raft.InmemSnapshotStore
+
+	replicaOf []raft.ServerAddress // if set, the server joins these as a read replica
 
 	authority *certs.Authority // nil without TLS
 	refusals  atomic.Int32     // how often the node has logged that a server may have been replaced
@@ -85,6 +88,9 @@ func (s *server) start(t *testing.T) {
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 300*time.Millisecond
 	conf.TrailingLogs = 10
 	conf.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: s})
+	if conf.JoinAsNonvoter = s.replicaOf != nil; conf.JoinAsNonvoter {
+		must(t, raft.JoinCluster(conf, s.logs, s.logs, s.snaps, trans, s.replicaOf))
+	}
 	s.fsm = new(rafttest.MockFSM)
 	s.raft, err = raft.NewRaft(conf, s.fsm, s.logs, s.logs, s.snaps, trans)
 	must(t, err)
@@ -194,6 +200,30 @@ func TestCluster(t *testing.T) {
 		next()
 		awaitAll(t, all, n)
 	}
+}
+
+// A read replica joins by itself, and AddServer gives it no vote.
+func TestReplicaJoins(t *testing.T) {
+	need.Slow(t)
+	voters := startCluster(t, nil)
+	write(t, voters, 1)
+	replica := &server{id: "replica", addr: "127.0.0.1:0", logs: raft.NewInmemStore(), snaps: raft.NewInmemSnapshotStore()}
+	for _, s := range voters {
+		replica.replicaOf = append(replica.replicaOf, s.addr)
+	}
+	replica.start(t)
+	t.Cleanup(func() { replica.stop(t) })
+	await(t, "the replica has the command, and is a non-voter", func() bool {
+		want := raft.Server{Suffrage: raft.Nonvoter, ID: replica.id, Address: replica.addr}
+		return replica.has(1) && slices.Contains(replica.raft.GetConfiguration().Configuration().Servers, want)
+	})
+	await(t, "AddServer names the setting", func() bool {
+		err := write(t, voters, 2).raft.AddServer(t.Context(), replica.id, replica.addr)
+		if err == nil {
+			t.Fatal("the replica has got a vote")
+		}
+		return phrase.HasAddedReplica(err)
+	})
 }
 
 // When a server, even the leader, restarts on another port, the cluster learns its new address.

@@ -23,6 +23,9 @@ import (
 //	1  has the first server's ID
 //	o  was started with another list of servers
 //	p  was started without a list
+//	r  is a read replica, and has no log
+//	R  is a read replica, and like L
+//	q  is a read replica, and like l
 //
 // The number 12 stands for server 2 after its disk was replaced.
 func TestFoundingStep(t *testing.T) {
@@ -31,9 +34,9 @@ func TestFoundingStep(t *testing.T) {
 		for i, letter := range letters {
 			s := Introduction{ID: fmt.Sprint("n", i+1), Number: uint64(i + 1), List: listSum(list[:len(letters)])}
 			switch letter {
-			case 'L', 'F':
+			case 'L', 'F', 'R':
 				s.HasLog, s.Leader = true, "n9"
-			case 'l':
+			case 'l', 'q':
 				s.HasLog = true
 			case 'S':
 				s.HasLog, s.Leader = true, s.ID // the server leads a cluster of its own
@@ -47,6 +50,9 @@ func TestFoundingStep(t *testing.T) {
 				s.Number += 10 // the server has a new disk
 			case '1':
 				s.ID = "n1"
+			}
+			if strings.ContainsRune("rRq", letter) {
+				s.Number, s.List = 0, NonvoterList
 			}
 			if letter == 'F' || letter == 'f' {
 				s.Founders = []uint64{1, 2, 3}
@@ -87,6 +93,24 @@ func TestFoundingStep(t *testing.T) {
 		{1, "f..", "f..", 0, "found"},
 		// Same crash, but another server already has the log.
 		{1, "ff.", "f.F", 0, "wait for the leader"},
+		// A read replica never founds a cluster, even if it is first on the list.
+		{1, "r", "r", 0, "wait for a listed server without JoinAsNonvoter"},
+		{1, "rr", "rr", 0, "wait for a listed server without JoinAsNonvoter"},
+		{1, "r..", "r..", 0, "wait for a listed server without JoinAsNonvoter"},
+		{2, "r..", "r..", 0, "found"},
+		{2, "rf.", "rf.", 0, "found"},
+		{3, "r..", "r..", 0, "wait for a2, the first server"},
+		{3, "LLr", "LLr", 0, "ask a1"},
+		// Only the voters need the same list.
+		{1, "..r", "..r", 0, "found"},
+		{3, "oor", "oor", 0, "wait for a listed server without JoinAsNonvoter"},
+		{1, ".or", ".or", 0, "wait for a2, which was started with another list"},
+		// A read replica may have the last copy of the data.
+		{2, "r..", "x..", 0, "wait for an answer from"},
+		{1, "..x", "..r", 0, "wait for all servers to confirm in a second round"},
+		{1, "..q", "..r", 0, "wait for all servers to confirm in a second round"},
+		{1, "..q", "..q", 0, "wait for most of the servers that have a log"},
+		{1, "..R", "..R", 0, "ask a3"},
 	} {
 		servers := list[:len(tt.now)]
 		a := &Admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}
