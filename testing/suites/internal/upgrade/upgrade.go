@@ -1,9 +1,9 @@
 //go:build unix
 
-// Package upgrade runs clusters of a test's own command, built with the last release and with this
-// checkout. The command lies in a folder of interop. Its arguments are a server's ID, directory,
-// HTTP address and Raft address, and then the Raft addresses of all servers. The command must exit
-// at the end of its standard input.
+// Package upgrade runs clusters of a test's own command, built with an earlier release and with
+// this checkout. The command lies in a folder of interop. Its arguments are a server's ID,
+// directory, HTTP address and Raft address, and then the Raft addresses of all servers. The command
+// must exit at the end of its standard input.
 package upgrade
 
 import (
@@ -27,16 +27,16 @@ const suites = "../.."
 // Programs has the paths of the two builds, and of raftctl.
 type Programs struct{ Released, Current, raftctl string }
 
-// Build compiles the command in the working directory. A test with -short is skipped.
-func Build(t *testing.T) Programs {
+// Build compiles the command in the working directory, with the release at commit. -short skips it.
+func Build(t *testing.T, commit string) Programs {
 	if testing.Short() {
 		t.Skip("this test builds two releases and starts processes, so -short skips it")
 	}
 	ctx, dir := t.Context(), t.TempDir()
-	if err := program.CheckRelease(ctx, suites, program.LastRelease); err != nil {
+	if err := program.CheckRelease(ctx, suites, commit); err != nil {
 		need.Missing(t, need.History, err)
 	}
-	source, err := program.ReleaseSource(ctx, suites, program.LastRelease)
+	source, err := program.ReleaseSource(ctx, suites, commit)
 	Must(t, err)
 	flags, err := program.ReleaseFlags(ctx, suites, source, dir)
 	Must(t, err)
@@ -56,16 +56,16 @@ func Build(t *testing.T) Programs {
 type Cluster struct {
 	Programs
 	Servers []*Server
+	Join    []string
 
-	t    *testing.T
-	join []string
+	t *testing.T
 }
 
-// Found starts the servers n1 to n3 with the last release.
+// Found starts the servers n1 to n3 with the earlier release.
 func Found(t *testing.T, p Programs) *Cluster {
-	c := &Cluster{Programs: p, t: t, join: child.FreeAddrs(t, 3)}
-	for i, web := range child.FreeAddrs(t, len(c.join)) {
-		s := &Server{ID: fmt.Sprint("n", i+1), dir: t.TempDir(), web: web, address: c.join[i]}
+	c := &Cluster{Programs: p, t: t, Join: child.FreeAddrs(t, 3)}
+	for i, web := range child.FreeAddrs(t, len(c.Join)) {
+		s := &Server{ID: fmt.Sprint("n", i+1), Dir: t.TempDir(), Web: web, Address: c.Join[i]}
 		c.Servers = append(c.Servers, s)
 		c.Start(s, p.Released)
 	}
@@ -74,7 +74,7 @@ func Found(t *testing.T, p Programs) *Cluster {
 
 // Start gives a stopped server a new process, with further environment variables.
 func (c *Cluster) Start(s *Server, binary string, env ...string) {
-	cmd := exec.Command(binary, append([]string{s.ID, s.dir, s.web, s.address}, c.join...)...)
+	cmd := exec.Command(binary, append([]string{s.ID, s.Dir, s.Web, s.Address}, c.Join...)...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), env...), c.t.Output()
 	process, err := child.Start(cmd)
 	Must(c.t, err)
@@ -84,7 +84,7 @@ func (c *Cluster) Start(s *Server, binary string, env ...string) {
 
 // Raftctl runs a command with the addresses of all servers. The error includes the output.
 func (c *Cluster) Raftctl(args ...string) error {
-	if out, err := exec.CommandContext(c.t.Context(), c.raftctl, append(args, c.join...)...).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(c.t.Context(), c.raftctl, append(args, c.Join...)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("raftctl %v: %w: %s", args, err, out)
 	}
 	return nil
@@ -95,13 +95,13 @@ type Server struct {
 	ID      string
 	Process *child.Child
 
-	dir, web, address string
+	Dir, Web, Address string
 }
 
 // Call posts a request to the server, and decodes the JSON of the response into result.
 func (s *Server) Call(path string, result any) error {
 	client := &http.Client{Timeout: 3 * time.Second}
-	if err := suite.Call(context.Background(), client, http.MethodPost, "http://"+s.web+path, nil, result); err != nil {
+	if err := suite.Call(context.Background(), client, http.MethodPost, "http://"+s.Web+path, nil, result); err != nil {
 		return fmt.Errorf("%s: %w", s.ID, err)
 	}
 	return nil
