@@ -35,6 +35,7 @@ const (
 	refusedMember  = "a member is refused"
 	unsettled      = "a cluster does not settle"
 	failedCall     = "a call has failed"
+	unwantedVote   = "a read replica has got a vote by itself"
 )
 
 // event is something that can happen in a history, such as a crash. Each historyKind lists events

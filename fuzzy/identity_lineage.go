@@ -27,8 +27,9 @@ type lineage struct {
 	// parent is the cluster that this cluster was recovered from; nil if it was newly created.
 	parent *lineage
 
-	forkedAt int      // the number of the last command before the recovery
-	kept     [][]byte // the commands that must never be lost; guarded by history.mu
+	survivor raft.ServerID // the server that was recovered
+	forkedAt int           // the number of the last command before the recovery
+	kept     [][]byte      // the commands that must never be lost; guarded by history.mu
 
 	// isIdle is true if the cluster gets no commands, like that of a service that only elects a
 	// leader.
@@ -73,7 +74,7 @@ func (r *replica) String() string { return r.name }
 func (h *history) fork(survivor *replica) *lineage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	l := &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, forkedAt: h.commands, kept: survivor.fsm.Logs()}
+	l := &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, survivor: survivor.Status().ID, forkedAt: h.commands, kept: survivor.fsm.Logs()}
 	l.isIdle.Store(survivor.lineage.isIdle.Load())
 	return l
 }
@@ -173,6 +174,19 @@ func leaderAmong(replicas []*replica) (leader *replica) {
 		}
 	}
 	return leader
+}
+
+// seats reports whether r lists the server as a voter. The read replica need only be a member.
+func (r *replica) seats(srv *server) bool {
+	return slices.ContainsFunc(r.Status().Members, func(m raft.Member) bool { return m.ID == srv.id && (m.Voter || m.ID == readReplica) })
+}
+
+// seat calls AddVoter, or AddNonvoter for the read replica.
+func (r *replica) seat(srv *server) raft.Future {
+	if srv.id == readReplica {
+		return r.AddNonvoter(srv.id, srv.addr, 0, electionTimeout)
+	}
+	return r.AddVoter(srv.id, srv.addr, 0, electionTimeout)
 }
 
 func votersOf(r *raft.Raft) (voters []raft.ServerID) {

@@ -201,17 +201,19 @@ func (m *members) remove(srv *server) {
 	}
 }
 
-// outsiders returns the servers that need AddVoter to become voters. An empty server that uses
+// outsiders returns the servers that the leader must be told to seat. An empty server that uses
 // JoinCluster is not among them, because it asks to be added by itself.
-func (m *members) outsiders(voters []raft.ServerID) []*server {
-	return filter(m.servers, func(srv *server) bool { return !slices.Contains(voters, srv.id) && (srv.list == nil || srv.hasLog()) })
+func (m *members) outsiders(leader *replica) []*server {
+	return filter(m.servers, func(srv *server) bool {
+		return leader != nil && !leader.seats(srv) && (srv.list == nil || srv.hasLog())
+	})
 }
 
 func (m *members) addVoter() {
-	leader, voters := m.leader()
-	if outsiders := m.outsiders(voters); leader != nil && len(outsiders) > 0 {
+	leader, _ := m.leader()
+	if outsiders := m.outsiders(leader); len(outsiders) > 0 {
 		srv := pick(m.history, outsiders)
-		m.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+		m.change(added, srv, leader.seat(srv))
 	}
 }
 
@@ -250,7 +252,7 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	return !slices.ContainsFunc(m.servers, func(srv *server) bool { return slices.Contains(voters, srv.id) && !isCurrent(srv) })
 }
 
-// gather does one step of the work that makes all servers voters with the same state. It returns
+// gather does one step of the work that seats all servers, with the same state. It returns
 // nil only when that goal is reached. After a tolerated lock-out (see identity_lockouts.go), gather
 // applies the documented remedy: it starts the servers once with ClusterIDDisabled.
 func (m *members) gather() error {
@@ -266,10 +268,10 @@ func (m *members) gather() error {
 	if leader == nil {
 		return errors.New("no server leads")
 	}
-	for _, srv := range m.outsiders(voters) {
-		m.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+	for _, srv := range m.outsiders(leader) {
+		m.change(added, srv, leader.seat(srv))
 	}
-	if len(voters) < len(m.servers) {
+	if len(filter(m.servers, leader.seats)) < len(m.servers) {
 		return fmt.Errorf("the voters are %v", voters)
 	}
 	return m.disagreement(replicas(m.servers))

@@ -19,6 +19,7 @@ import (
 const (
 	bootstrapped  event = "founding by BootstrapCluster"
 	joined        event = "founding by JoinCluster"
+	withReplica   event = "cluster with a read replica"
 	crashed       event = "crash"
 	restarted     event = "restart"
 	isolated      event = "partition"
@@ -27,7 +28,9 @@ const (
 	snapshotSent  event = "installed snapshot"
 )
 
-var serverEvents = []event{bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite, withoutCommands}
+var serverEvents = []event{bootstrapped, joined, withReplica, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite, withoutCommands}
+
+const readReplica raft.ServerID = "r" // the ID of the servers that have JoinAsNonvoter
 
 // site holds the servers of a history, and the network between them.
 type site struct {
@@ -179,6 +182,9 @@ func (s *site) found(l *lineage, size int, drawVersion func() version) {
 	how := pick(s.history, []event{bootstrapped, joined})
 	if s.note(how, l, size); how == bootstrapped {
 		list = nil
+	} else if s.oneIn(2) {
+		s.note(withReplica, l)
+		members.Servers[s.rng.IntN(size)].ID = readReplica
 	}
 	for _, m := range members.Servers {
 		srv := s.add(l, m.ID, place{m.Address, list})
@@ -192,7 +198,7 @@ func (s *site) found(l *lineage, size int, drawVersion func() version) {
 func (s *site) config(srv *server) *raft.Config {
 	conf := raft.DefaultConfig()
 	s.configure(conf)
-	conf.LocalID, conf.Logger = srv.id, s.logger.Named(srv.name)
+	conf.LocalID, conf.Logger, conf.JoinAsNonvoter = srv.id, s.logger.Named(srv.name), srv.id == readReplica
 	conf.ClusterIDDisabled = conf.ClusterIDDisabled || srv.isIDDisabled
 	return conf
 }

@@ -78,7 +78,7 @@ func (s *strangers) work() {
 }
 
 // addNewServers asks a recovered cluster to add its empty servers. It returns an error until
-// all of them are voters and bound to the cluster ID.
+// all of them are seated and bound to the cluster ID.
 func (s *strangers) addNewServers(l *lineage) (pending error) {
 	if l.parent == nil {
 		return nil
@@ -88,7 +88,7 @@ func (s *strangers) addNewServers(l *lineage) (pending error) {
 		if srv.hasLog() && (srv.record().Tag.Bound() != 0 || s.sabotage == withoutIDs) {
 			srv.isBound.Store(true)
 		}
-		if srv.isBound.Load() && leader != nil && slices.Contains(votersOf(leader.Raft), srv.id) {
+		if srv.isBound.Load() && leader != nil && leader.seats(srv) {
 			continue
 		}
 		pending = fmt.Errorf("%s has not joined", srv)
@@ -224,6 +224,8 @@ func (s *strangers) recover() {
 	how := recoveredInLog
 	if s.oneIn(4) {
 		how, fsm = recoveredWithFSM, new(rafttest.MockFSM)
+	}
+	if fsm != nil || lost[0].id == readReplica || lost[1].id == readReplica { // one voter of two is no majority
 		s.servers = filter(s.servers, func(srv *server) bool { return srv.lineage != old })
 		s.lineages = filter(s.lineages, func(other *lineage) bool { return other != old })
 	}

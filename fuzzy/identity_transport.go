@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -121,6 +122,9 @@ const nowhere raft.ServerAddress = "nowhere"
 // exchange lets the judge check a request, and then calls send with the request and the receiver's
 // address on the rafttest.Network.
 func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
+	if t.addressOf(readReplica) == addr && t.drive.lineage.survivor != readReplica && slices.Contains(votersOf(t.owner.Load()), readReplica) {
+		t.site.fail(unwantedVote, "%s lists it as a voter", t)
+	}
 	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
 	if c.to == nil || !t.site.judge.admits(c) {
 		return send(nowhere, req)

@@ -38,7 +38,7 @@ const (
 
 var twinEvents = []event{
 	replacedByRemoval, replacedByAddress, replacedInPlace, added, staged, moved, readdressed, bootedInPlace, bootedElsewhere, twinExamined,
-	twinsParted, transferred, bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite,
+	twinsParted, transferred, bootstrapped, joined, withReplica, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite,
 	moveUnacknowledged, succeededItself, ledAfterRival,
 }
 
@@ -247,7 +247,7 @@ func (w *twins) replaceMachine(old *server) {
 	}
 }
 
-// enlist tries to make every member a voter at its present address. That also repairs the moves
+// enlist tries to seat every member at its present address. That also repairs the moves
 // that the cluster has refused to follow.
 func (w *twins) enlist() {
 	leader, _ := w.leader()
@@ -260,15 +260,15 @@ func (w *twins) enlist() {
 			w.startAt(restarted, srv, srv.addr) // with the others' present addresses
 		}
 		switch listed := addressIn(leader.GetConfiguration().Configuration(), srv.id); {
-		case listed == srv.addr && slices.Contains(votersOf(leader.Raft), srv.id):
+		case listed == srv.addr && leader.seats(srv):
 		case listed == "" && isJoining: // the server asks to be added
 		case listed != "" && listed != srv.addr:
-			if isJoining && len(votersOf(leader.Raft)) == 1 {
+			if isJoining && srv.id != readReplica && len(votersOf(leader.Raft)) == 1 {
 				w.earlyVoter = srv
 			}
-			w.change(readdressed, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+			w.change(readdressed, srv, leader.seat(srv))
 		case listed == "" && w.oneIn(2):
-			w.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+			w.change(added, srv, leader.seat(srv))
 		default:
 			ctx, cancel := context.WithTimeout(context.Background(), pick(w.history, pauses[2:]))
 			w.note(staged, srv, leader.AddServer(ctx, srv.id, srv.addr))
@@ -339,13 +339,13 @@ func (w *twins) transfer() {
 	}
 }
 
-// gather does one step of the work that makes all members voters with the same state, and returns
+// gather does one step of the work that seats all members, with the same state, and returns
 // nil when that is done. Refused moves may leave no majority for AddVoter. The members then return
 // to the addresses in the newest log.
 func (w *twins) gather() error {
 	for range 4 {
 		if leader, voters := w.leader(); leader != nil && w.write(leader) == nil {
-			if w.enlist(); len(voters) < len(w.servers) {
+			if w.enlist(); len(filter(w.servers, leader.seats)) < len(w.servers) {
 				return fmt.Errorf("the voters are %v", voters)
 			}
 			time.Sleep(electionTimeout) // lets the followers apply the write
