@@ -194,11 +194,14 @@ func TestAddServerOfAReplica(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 				c.net.Intercept(nil)
+				if slices.ContainsFunc(lead.Status().Members, func(m raft.Member) bool { return m.Staging }) {
+					t.Error("the leader's status promises the replica a vote")
+				}
 				if len(added) > 0 {
 					t.Fatalf("AddServer has returned before the catch-up: %v", <-added)
 				}
-				if err := <-added; err == nil || !strings.Contains(err.Error(), "JoinAsNonvoter") {
-					t.Fatalf("AddServer: %v, want an error that names the setting", err)
+				if err := <-added; !errors.Is(err, raft.ErrStaysNonvoter) {
+					t.Fatalf("AddServer: %v, want ErrStaysNonvoter", err)
 				}
 				if got := x.LastIndex(); got < missed {
 					t.Errorf("the replica's log ends at %d, want at least %d", got, missed)
@@ -208,6 +211,24 @@ func TestAddServerOfAReplica(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The addition of a replica can be repeated through any server, and the replica goes on serving.
+func TestRepeatedAdditionOfAReplica(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		follower, x := c.others(c.leader())[0], c.addReplica()
+		x.joinCluster(c.nodes...)
+		c.awaitSuffrage(x, "Nonvoter")
+		added := make(chan error, 1)
+		go func() { added <- follower.HaveServerAdded(t.Context(), x.id, x.addr) }()
+		c.awaitSuffrage(x, "Staging")
+		if x.has("staging") {
+			t.Error("the replica reports that it waits for a vote")
+		}
+		if err := <-added; !errors.Is(err, raft.ErrStaysNonvoter) {
+			t.Errorf("HaveServerAdded: %v, want ErrStaysNonvoter", err)
+		}
+	})
 }
 
 func TestCoordinatorRefusesAReplica(t *testing.T) {
