@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // This file tests an FSM that is set back to an older snapshot: by a rollback, while its server writes
@@ -115,25 +116,26 @@ func TestDoubtAfterARollbackEndsWithTheNextSnapshot(t *testing.T) {
 	}
 }
 
+// Snapshot is called at each moment of a Restore that the FSM refuses.
 func TestSnapshotWaitsForTheReplayOfARollback(t *testing.T) {
-	for _, steps := range [][]string{{"restore", "snapshot"}, {"snapshot", "restore"}} {
+	for ticks := range 20 {
 		s, fsm := newStage(t), new(keptJournal)
 		s.newFSM = func(*simNode) FSM { return fsm }
-		n := s.perform("cluster 1", "lead n1", "apply n1 a", "run", "snapshot n1", "run", "apply n1 b", "run").node("n1")
-		n.disk.hasRevocableSinks, n.holdFSM = true, true
-		s.perform("apply n1 c", "run") // both calls must wait for the FSM
-		var taken *snapshotFuture
-		for _, step := range steps {
-			if step == "snapshot" {
-				taken = n.snapshot()
-			} else {
-				s.do([]string{"restore", "n1", "wrong"})
-			}
-			s.perform("run")
+		n := s.perform("cluster 1", "lead n1", "apply n1 a", "run", "snapshot n1", "run").node("n1")
+		for i := range 20 {
+			s.perform(fmt.Sprint("apply n1 ", i), "run")
 		}
-		s.perform("release n1", "run")
+		n.disk.hasRevocableSinks = true
+		s.fsmTime = func(ServerID) time.Duration { return slowRange } // so that the replay takes several steps
+		s.do([]string{"restore", "n1", "wrong"})
+		for range ticks {
+			s.tick()
+		}
+		taken := n.snapshot()
+		for s.tick() {
+		}
 		if isDone, err := taken.completed(); !isDone || err != nil || n.raft.log.snapshotEnd != n.raft.log.last {
-			t.Errorf("%q: the snapshot ends at %v, and the log at %v (done: %t, %v)", steps, n.raft.log.snapshotEnd, n.raft.log.last, isDone, err)
+			t.Errorf("after %d events: the snapshot ends at %v, and the log at %v (done: %t, %v)", ticks, n.raft.log.snapshotEnd, n.raft.log.last, isDone, err)
 		}
 	}
 }
