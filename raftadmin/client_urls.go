@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"time"
@@ -55,13 +56,20 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 }
 
 // fetchReports asks all URLs at once. Once a report has the status of every member, the others get
-// only patience. Until then each gets its full time, since it may be that of the missing member.
+// only patience. Until then each that has accepted a connection gets its full time, since it may be
+// that of the missing member.
 func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerReport, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	connecting, stopConnecting := context.WithCancel(ctx)
+	defer stopConnecting()
 	results := make(chan handlerReport, len(c.handlers))
 	for _, handler := range c.handlers {
 		go func() {
+			ctx, giveUp := context.WithCancel(ctx)
+			defer giveUp()
+			spare := context.AfterFunc(connecting, giveUp)
+			ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { spare() }})
 			report, err := c.fetchReport(ctx, handler)
 			results <- handlerReport{report, handler, err}
 		}()
@@ -76,6 +84,7 @@ func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerRep
 			err = errors.Join(err, r.err)
 		default:
 			answered = append(answered, r)
+			context.AfterFunc(patient, stopConnecting)
 			if r.leader() != nil && r.countStatuses() == len(r.Servers) {
 				context.AfterFunc(patient, cancel)
 			}
