@@ -35,22 +35,22 @@ var knownFaults = []excuse{
 		history:      `^1 ` + notGrowing + `nopersist:\S+ ` + notGrowing + `recover|nopersist:.* (recoveralone|survive)`,
 		circumstance: words.PushedOut,
 		reason:       "RecoverCluster accepts a failed snapshot for a cluster of one if the store has no other, and logs an error",
-		way:          "A server uses an incomplete snapshot",
+		way:          "A recovery uses such an incomplete snapshot",
 	},
 	{
 		symptoms: "diverged lost-write stale-read no-start", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,
 		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
-		way:    "A server uses an incomplete snapshot",
+		way:    "A start uses an incomplete snapshot",
 	},
 	{
 		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.RestartedAfterFailed,
 		reason: "a stable store that refuses added keys keeps no record of a failed snapshot",
-		way:    "A server uses an incomplete snapshot",
+		way:    "A start uses an incomplete snapshot",
 	},
 	{
 		symptoms: "diverged lost-write stale-read", circumstance: words.HashicorpKeptFailed,
 		reason: "hashicorp/raft stores a failed snapshot with a valid checksum and no record, so it looks complete after an upgrade",
-		way:    "A server uses an incomplete snapshot",
+		way:    "A start uses an incomplete snapshot",
 	},
 	{
 		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
