@@ -75,6 +75,11 @@ func (n *node) limitDescriptors() {
 	n.binary = "/bin/sh"
 }
 
+// keepLongLog makes the node keep as many entries as the library does by default, from its next
+// start on. A forged request can make a follower dispute the leader's log, and only a leader that
+// has not compacted the disputed entry can end that.
+func (n *node) keepLongLog() { n.args = append(n.args, "-trailing-logs", "10240") }
+
 // electionTimeout is how long nodes wait for a leader, and for votes.
 const electionTimeout = 500 * time.Millisecond
 

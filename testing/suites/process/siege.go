@@ -165,6 +165,7 @@ func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 		}
 		for _, n := range c.nodes {
 			n.limitDescriptors()
+			n.keepLongLog()
 		}
 		s := newSession(c, o, dir)
 		s.faults = nil
