@@ -43,6 +43,7 @@ func TestReadReplica(t *testing.T) {
 	}
 
 	write(n1, 1)
+	d.run("printf retired > replicas") // some editors end a file without a newline
 	for _, b := range procedure(t, addReplica) {
 		if strings.Contains(b.commands, "raftctl add") {
 			b.output = inlineCommands(t, addReplica, "r1 is [^`]*")[0]
