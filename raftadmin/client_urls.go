@@ -56,8 +56,8 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 }
 
 // fetchReports asks all URLs at once. Once a report has the status of every member, the others get
-// only patience. Until then each that has accepted a connection gets its full time, since it may be
-// that of the missing member.
+// only patience. Until then each that has accepted a connection gets longer, since it may be that of
+// the missing member: urlTimeout once a report has a leader, and otherwise its full time.
 func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerReport, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -76,6 +76,8 @@ func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerRep
 	}
 	patient, stop := c.distance.withTimeout(ctx, patience)
 	defer stop()
+	overdue, stopOverdue := c.distance.withTimeout(ctx, urlTimeout)
+	defer stopOverdue()
 	for range c.handlers {
 		switch r := <-results; {
 		case errors.Is(r.err, errHosts) && len(answered) == 0:
@@ -87,6 +89,8 @@ func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerRep
 			context.AfterFunc(patient, stopConnecting)
 			if r.leader() != nil && r.countStatuses() == len(r.Servers) {
 				context.AfterFunc(patient, cancel)
+			} else if r.leader() != nil {
+				context.AfterFunc(overdue, cancel)
 			}
 		}
 	}

@@ -40,9 +40,10 @@ type troubledMachine struct {
 	stop  func()
 	hangs chan struct{} // closed at the end of the test
 
-	isHung  atomic.Bool
-	dropped sync.Map // the addresses that the machine can't dial
-	dialed  sync.Map // from its connections to their addresses
+	isHung    atomic.Bool
+	breaksOff atomic.Bool // the handler sends nothing after the header
+	dropped   sync.Map    // the addresses that the machine can't dial
+	dialed    sync.Map    // from its connections to their addresses
 }
 
 func (m *troubledMachine) Apply(l *raft.Log) any {
@@ -88,6 +89,11 @@ func newTroubledSite(t *testing.T, areHosts bool) *troubledSite {
 		stopWeb := s.network.serve(id, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if s.quickest.Load() != id {
 				time.Sleep(400 * time.Millisecond)
+			}
+			if m.breaksOff.Load() {
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+				return
 			}
 			handler.ServeHTTP(w, r)
 		}))
@@ -243,6 +249,20 @@ func TestRestoreByURLPassesANonvoter(t *testing.T) {
 			if exit, text := s.ask("http://%s/raft/", roles[1:], args...); exit != 0 {
 				t.Errorf("%s exits with %d:\n%s", args[0], exit, text)
 			}
+		}
+	})
+}
+
+func TestStatusDoesNotAwaitAnAnswerThatHasBrokenOff(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newTroubledSite(t, false)
+		roles := s.roles()
+		s.cutOff(roles[2])
+		s.machines[roles[2]].breaksOff.Store(true)
+		began := time.Now()
+		_, text := s.ask("http://%s/raft/", roles, "status")
+		if took := time.Since(began); took > 2*urlTimeout || !strings.HasPrefix(text, "Writes work") {
+			t.Errorf("after %v, the status is:\n%s", took, text)
 		}
 	})
 }
