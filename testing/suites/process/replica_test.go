@@ -78,7 +78,7 @@ func TestReadReplica(t *testing.T) {
 // as voters, and that none is misconfigured.
 func (d *deployment) checkOneCluster(members []string, replica string) {
 	d.t.Helper()
-	out := d.run("wait_until_well > /dev/null\nraftctl status -json $(addresses)")
+	out := d.run("until raftctl status -json $(addresses) > status.json; do sleep 1; done\ncat status.json")
 	var report struct {
 		Servers []struct{ Status *raft.Status }
 	}
