@@ -55,9 +55,13 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 	return r, nil
 }
 
+// longestLead is how long after the first report another may come. It exceeds the time for which a
+// handler waits for the most distant servers.
+const longestLead = 2 * urlTimeout
+
 // fetchReports asks all URLs at once. Once a report has the status of every member, the others get
-// only patience. Until then each that has accepted a connection gets longer, since it may be that of
-// the missing member: urlTimeout once a report has a leader, and otherwise its full time.
+// only patience. Until then each that has accepted a connection gets up to longestLead, since it may
+// be that of the missing member.
 func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerReport, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -76,8 +80,6 @@ func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerRep
 	}
 	patient, stop := c.distance.withTimeout(ctx, patience)
 	defer stop()
-	overdue, stopOverdue := c.distance.withTimeout(ctx, urlTimeout)
-	defer stopOverdue()
 	for range c.handlers {
 		switch r := <-results; {
 		case errors.Is(r.err, errHosts) && len(answered) == 0:
@@ -87,10 +89,9 @@ func (c *httpClient) fetchReports(patience time.Duration) (answered []handlerRep
 		default:
 			answered = append(answered, r)
 			context.AfterFunc(patient, stopConnecting)
+			defer time.AfterFunc(longestLead, cancel).Stop()
 			if r.leader() != nil && r.countStatuses() == len(r.Servers) {
 				context.AfterFunc(patient, cancel)
-			} else if r.leader() != nil {
-				context.AfterFunc(overdue, cancel)
 			}
 		}
 	}

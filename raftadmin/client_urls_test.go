@@ -261,7 +261,7 @@ func TestStatusDoesNotAwaitAnAnswerThatHasBrokenOff(t *testing.T) {
 		s.machines[roles[2]].breaksOff.Store(true)
 		began := time.Now()
 		_, text := s.ask("http://%s/raft/", roles, "status")
-		if took := time.Since(began); took > 2*urlTimeout || !strings.HasPrefix(text, "Writes work") {
+		if took := time.Since(began); took > longestLead+urlTimeout || !strings.HasPrefix(text, "Writes work") {
 			t.Errorf("after %v, the status is:\n%s", took, text)
 		}
 	})

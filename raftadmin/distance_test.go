@@ -227,6 +227,37 @@ func TestNearHandlerOfFarMembers(t *testing.T) {
 	})
 }
 
+// Each handler waits for the silent member, and the leader's report comes last.
+func TestRestoreByNearHandlersOfFarMembersKeepsTheLeader(t *testing.T) {
+	onFarSites(t, 800*time.Millisecond, 5, func(s *farSite) {
+		s.web.SetLatency(time.Millisecond)
+		leader, followers := s.roles()
+		s.silence(followers[1])
+		time.Sleep(time.Minute)
+		dial := s.web.Listen("ops").Dial
+		opts := &options{tlsFiles: s.tlsFiles, dial: func(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+			if string(to) == leader+":443" {
+				time.Sleep(30 * time.Millisecond)
+			}
+			return dial(to, timeout)
+		}}
+		if s.areHosts {
+			opts.group = "g"
+		}
+		c, err := newClient(opts, spell(atURL, "abc"))
+		must(s.T, err)
+		defer c.close()
+		_, err = c.report(urlTimeout)
+		must(s.T, err)
+		var backup bytes.Buffer
+		must(s.T, c.download(s.Context(), nil, &backup))
+		must(s.T, c.upload(nil, &backup))
+		if now, _ := s.roles(); now != leader {
+			s.Errorf("the leadership has moved from %s to %s", leader, now)
+		}
+	})
+}
+
 func (s *farSite) silence(id string) {
 	for _, to := range append(spell("%c:7000", "abc"), "ops") {
 		s.Cleanup(s.network.Cut(id+":7000", to))
