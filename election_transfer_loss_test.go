@@ -179,3 +179,56 @@ func TestLeadershipReturnsToALossyServerOnlyOnceItIsMended(t *testing.T) {
 		}
 	}
 }
+
+// Heartbeats overtake each other on all links of the leader, and no entry gets through.
+func TestSnapshotsThatACommitNeedsAreNoSignOfLoss(t *testing.T) {
+	for _, tt := range []struct {
+		about, cluster string
+		before         []string // commands of a script
+		installing     []ServerID
+		isFlagged      bool
+	}{
+		{"only entries", "cluster 3", nil, nil, true},
+		{"a snapshot for one of three", "cluster 3", nil, []ServerID{"n3"}, true},
+		{"snapshots for two of three", "cluster 3", nil, []ServerID{"n2", "n3"}, false},
+		{"snapshots for two of five", "cluster 5", nil, []ServerID{"n2", "n3"}, true},
+		{"snapshots for three of five", "cluster 5", nil, []ServerID{"n2", "n3", "n4"}, false},
+		{"a restore on its way", "cluster 3", []string{"hold n2 n3", "restore n1 a,b", "run"}, nil, false},
+		{"a committed restore", "cluster 3", []string{"restore n1 a,b", "run"}, nil, true},
+	} {
+		s := staged(t, tt.cluster).perform(tt.before...)
+		r := s.node("n1").raft
+		l := r.leadership
+		for _, id := range tt.installing {
+			l.members.peer(id).progress.Install()
+		}
+		for _, p := range l.members.peers {
+			p.health.lag.Observe(r.now, p.progress.Match, r.log.last.index+1)
+			for range 16 {
+				p.overtakes.hear(p.overtakes.newest+2, true)
+			}
+		}
+		r.now = r.now.Add(lateTimeouts * r.conf().HeartbeatTimeout)
+		if isFlagged := l.lossFlag() != 0; isFlagged != tt.isFlagged {
+			t.Errorf("%s: flagged is %t", tt.about, isFlagged)
+		}
+	}
+}
+
+// One follower of five has the restored state, and would make a better leader.
+func TestAutomaticTransferWaitsUntilARestoreIsCommitted(t *testing.T) {
+	s := newStage(t).perform("option avoid=n1", "cluster 5", "lead n1", "hold n3 n4 n5", "restore n1 a,b", "run")
+	r := s.node("n1").raft
+	beat := func() {
+		for i := 0; i < 30 && r.state == Leader; i++ {
+			s.perform("beat n1", "run", "wait 100ms n1")
+		}
+	}
+	if beat(); r.state != Leader {
+		t.Fatal("n1 has handed over before its restore was committed")
+	}
+	s.perform("release n3 n4 n5", "run")
+	if beat(); r.state == Leader {
+		t.Error("n1 still leads after its restore was committed")
+	}
+}
