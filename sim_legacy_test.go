@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"slices"
+	"testing"
 	"time"
 )
 
@@ -18,9 +19,10 @@ import (
 //   - a leader counts any answer as contact, steps down on a higher term without
 //     adopting it, and after a rejection goes back to the follower's reported last index.
 //
-// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model
+// Four bugs of hashicorp/raft would break a cluster regardless of this library, so the model
 // avoids them: the model's log store is monotonic and is emptied when a snapshot is installed, the
-// model never crashes between the two writes of a vote, and its disk never fails.
+// model does not stand for election while it lacks entries that it has lost that way, it never
+// crashes between the two writes of a vote, and its disk never fails.
 type legacyPeer struct {
 	w    *world
 	id   ServerID
@@ -252,6 +254,14 @@ func (p *legacyPeer) startCampaign() {
 }
 
 func (p *legacyPeer) elect() {
+	// hashicorp/raft v1.7.3 would ask for votes with the end of the log that it has deleted (see
+	// isUpToDate). If it won, it would append after that end, and panic when it came to apply a
+	// missing entry. It would never give the indexes of those entries to others.
+	if !p.last().atLeast(p.dropped) {
+		p.asked = false
+		p.setState(Follower)
+		return
+	}
 	p.setTerm(p.term + 1)
 	_ = p.disk.SetUint64(keyLastVoteTerm, p.term)
 	_ = p.disk.Set(keyLastVoteCand, []byte(addrOf(p.id)))
@@ -1048,4 +1058,27 @@ func (p *legacyPeer) sendSnapshot(f *legacyFollower) {
 		f.next, f.match, f.failures = m.Index+1, max(f.match, m.Index), 0
 		p.main(p.advance)
 	})
+}
+
+// A leader sends the model a snapshot that ends before entries which the model has acknowledged.
+// The third voter lags, and would vote for what is left.
+func TestLegacyPeerStandsOnlyOnceItHasItsDroppedEntriesAgain(t *testing.T) {
+	w := newWorld(t, 1)
+	p := &legacyPeer{w: w, id: "n1", conf: w.conf("n1"), disk: newSimDisk(), patient: func() bool { return true }}
+	p.start()
+	config := EncodeConfiguration(Configuration{Servers: []Server{{Voter, "n1", addrOf("n1")}, {Voter, "n2", addrOf("n2")}, {Voter, "n3", addrOf("n3")}}})
+	log := []*Log{{Index: 1, Term: 1, Type: LogConfiguration, Data: config}, {Index: 2, Term: 2}, {Index: 3, Term: 2}}
+	from, ignore := headerFrom("n2"), func(any, error) {}
+	p.handleAppend(&AppendEntriesRequest{RPCHeader: from, Term: 2, Entries: log}, ignore)
+	p.handleInstall(&InstallSnapshotRequest{RPCHeader: from, Term: 2, LastLogIndex: 2, LastLogTerm: 2, Configuration: config, ConfigurationIndex: 1}, nil, ignore)
+
+	p.receive(&TimeoutNowRequest{RPCHeader: from}, nil, ignore)
+	if p.state != Follower || p.term != 2 {
+		t.Fatalf("without entry 3, the model is a %v of term %d", p.state, p.term)
+	}
+	p.handleAppend(&AppendEntriesRequest{RPCHeader: from, Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Entries: log[2:]}, ignore)
+	p.receive(&TimeoutNowRequest{RPCHeader: from}, nil, ignore)
+	if p.state != Candidate || p.term != 3 {
+		t.Errorf("with entry 3, the model is a %v of term %d", p.state, p.term)
+	}
 }
