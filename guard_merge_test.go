@@ -1,8 +1,10 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -133,6 +135,34 @@ func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
 				t.Errorf("%+v: merged is %t", tt, merged)
 			}
 		})
+	}
+}
+
+// A follower can't tell two leaders apart that have no IDs, and advertise the same address.
+func TestLeaderWithAFollowerGivesWayToARivalAtItsAddress(t *testing.T) {
+	for _, tt := range []struct {
+		name, write string
+		entry       func(own Log) Log // the rival's entry in place of the addition of the follower
+		givesWay    bool
+	}{
+		{"neither has a command", "", func(e Log) Log { e.Data = EncodeConfiguration(Configuration{[]Server{{Voter, "x", "x"}}}); return e }, true},
+		{"the follower would miss a command", "", func(e Log) Log { e.Type = LogCommand; return e }, false},
+		{"the leader has a command", "apply n1 x", func(e Log) Log { e.Type, e.Data = LogNoop, nil; return e }, false},
+		{"the leader has dialed itself", "", func(e Log) Log { return e }, false},
+	} {
+		s := staged(t, "cluster 1")
+		for _, line := range []string{"add n2", "change n1 add n2", "run", cmp.Or(tt.write, "run"), "run"} {
+			s.do(strings.Fields(line))
+		}
+		n1 := s.node("n1")
+		entry := tt.entry(*n1.disk.entry(3))
+		n1.receive(&AppendEntriesRequest{
+			RPCHeader: RPCHeader{ProtocolVersion: 3}, Term: 2, Leader: n1.raft.header.Addr, PrevLogEntry: 2, PrevLogTerm: 2,
+			Entries: []*Log{&entry, {Index: 4, Term: 2, Type: LogNoop}},
+		}, nil, func(any, error) {})
+		if givesWay := n1.raft.state != Leader; givesWay != tt.givesWay {
+			t.Errorf("%s: the leader gives way: %t", tt.name, givesWay)
+		}
 	}
 }
 

@@ -28,11 +28,8 @@ import (
 // Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
 // systems that remember tokens. The same holds for a cluster or group that is created anew;
 // [Raft.Restore] says when one restore is not enough there.
-//
-// A service that has no commands at all must start its servers with a join list, or apply one
-// command. A log without commands gives way to a server that has lost its disk and bootstraps
-// again, and the tokens then go back.
 func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
+	r.hasJobs.Store(true)
 	for ctx.Err() == nil {
 		if r.isStopping() {
 			return ErrRaftShutdown
@@ -51,3 +48,23 @@ func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, to
 // the next restore of a user's snapshot. Its token is the end of the log. That entry is of this
 // term, and a job waits until it is applied, which proves that it is committed. The node must lead.
 func (n *node) allowJobs() { n.jobPeriods.Begin(n.log.last.index) }
+
+// recordJobs stores that the service has jobs, if no command protects the log. A leader's request
+// may arrive after the next start before the service has called RunAsLeader.
+func (n *node) recordJobs() {
+	if !n.log.hasCommands && !n.log.isEmpty() && n.hasJobs.Load() {
+		m := n.historyGuard.persistent
+		m.hasJobs = true
+		n.historyGuard.setPersistent(m)
+	}
+}
+
+// keepsTokens reports whether a log without commands must not give way to a member that has
+// bootstrapped again, because its indexes are the tokens of jobs. That ends when so many voters
+// refuse this candidate's cluster ID that no majority is left. The tokens have then gone back, and a
+// server that stays out protects nothing.
+func (n *node) keepsTokens() bool {
+	c := n.campaign
+	isOutvoted := c != nil && c.strangers+c.needed > len(n.configs.latest().config.voters())
+	return n.historyGuard.persistent.hasJobs && !isOutvoted
+}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/storage/logbase"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file tests snapshots that the FSM refuses or has not restored yet, in a
@@ -727,5 +728,22 @@ func TestFSMStaysBelowASnapshotThatIsStillRecordedAsClosing(t *testing.T) {
 	b.limitApplying(5)
 	if b.save(); b.limitApplying(5) != 5 {
 		t.Error("a later write of the record holds the FSM back")
+	}
+}
+
+// A release that does not know a line keeps it, but writes it before the line "marks".
+func TestRecordKeepsAdmissionsAndJobsInAnyOrder(t *testing.T) {
+	want := historyRecord{confirmed: entryID{5, 2}, admissions: admissions("").with("a b\n", entryID{7, 2}), hasJobs: true}
+	store := NewInmemStore()
+	must(t, (&snapshotRecord{history: want}).save(store))
+	text, err := store.Get(stablekeys.Unrestored)
+	must(t, err)
+	lines := strings.Split(string(text), "\n")
+	for range 2 {
+		must(t, store.Set(stablekeys.Unrestored, []byte(strings.Join(lines, "\n"))))
+		if got, err := loadSnapshotRecord(store); err != nil || got.history != want {
+			t.Errorf("%q is read as %+v, %v", lines, got.history, err)
+		}
+		slices.Reverse(lines[1:])
 	}
 }

@@ -295,6 +295,7 @@ func (r *RequestPreVoteRequest) fields(c *msgpack.Codec) {
 func (r *RequestPreVoteResponse) fields(c *msgpack.Codec) {
 	c.Bytes("Addr", 2, &r.Addr, maxNameLength)
 	c.OptionalUint64("Cluster", 6, &r.Cluster)
+	c.OptionalBool("Empty", 8, &r.Empty)
 	c.Bool("Granted", 4, &r.Granted)
 	c.Bytes("ID", 1, &r.ID, maxNameLength)
 	c.OptionalBool("KeepsCluster", 7, &r.KeepsCluster)
@@ -305,6 +306,7 @@ func (r *RequestPreVoteResponse) fields(c *msgpack.Codec) {
 
 func (r *InstallSnapshotRequest) fields(c *msgpack.Codec) {
 	c.Bytes("Addr", 2, &r.Addr, maxNameLength)
+	c.OptionalBytes("Admissions", 16, &r.Admissions, msgpack.MaxBytes)
 	c.OptionalUint64("Cluster", 14, &r.Cluster)
 	c.Bytes("Configuration", 9, &r.Configuration, msgpack.MaxBytes)
 	c.Uint64("ConfigurationIndex", 10, &r.ConfigurationIndex)

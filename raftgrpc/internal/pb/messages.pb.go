@@ -770,6 +770,7 @@ type InstallSnapshotRequest struct {
 	Offset             int64                  `protobuf:"varint,101,opt,name=offset,proto3" json:"offset,omitempty"`
 	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	RequiredVersion    uint64                 `protobuf:"varint,103,opt,name=required_version,json=requiredVersion,proto3" json:"required_version,omitempty"`
+	Admissions         []byte                 `protobuf:"bytes,104,opt,name=admissions,proto3" json:"admissions,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -907,6 +908,13 @@ func (x *InstallSnapshotRequest) GetRequiredVersion() uint64 {
 		return x.RequiredVersion
 	}
 	return 0
+}
+
+func (x *InstallSnapshotRequest) GetAdmissions() []byte {
+	if x != nil {
+		return x.Admissions
+	}
+	return nil
 }
 
 type InstallSnapshotResponse struct {
@@ -1077,6 +1085,7 @@ type RequestPreVoteResponse struct {
 	NotLeading    bool                   `protobuf:"varint,100,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
 	KeepsCluster  bool                   `protobuf:"varint,101,opt,name=keeps_cluster,json=keepsCluster,proto3" json:"keeps_cluster,omitempty"`
 	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Empty         bool                   `protobuf:"varint,103,opt,name=empty,proto3" json:"empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1151,6 +1160,13 @@ func (x *RequestPreVoteResponse) GetCluster() uint64 {
 		return x.Cluster
 	}
 	return 0
+}
+
+func (x *RequestPreVoteResponse) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
 }
 
 type AppendEntriesChunkedRequest struct {
@@ -1512,7 +1528,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"H\n" +
 	"\x12TimeoutNowResponse\x122\n" +
 	"\n" +
-	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\xfb\x03\n" +
+	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\x9b\x04\n" +
 	"\x16InstallSnapshotRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12)\n" +
@@ -1530,7 +1546,10 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\bdelivery\x18d \x01(\x04R\bdelivery\x12\x16\n" +
 	"\x06offset\x18e \x01(\x03R\x06offset\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
-	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\"\x95\x01\n" +
+	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\x12\x1e\n" +
+	"\n" +
+	"admissions\x18h \x01(\fR\n" +
+	"admissions\"\x95\x01\n" +
 	"\x17InstallSnapshotResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1546,7 +1565,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\vleader_lost\x18d \x01(\bR\n" +
 	"leaderLost\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12\x14\n" +
-	"\x05blank\x18g \x01(\bR\x05blank\"\xda\x01\n" +
+	"\x05blank\x18g \x01(\bR\x05blank\"\xf0\x01\n" +
 	"\x16RequestPreVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1555,7 +1574,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\vnot_leading\x18d \x01(\bR\n" +
 	"notLeading\x12#\n" +
 	"\rkeeps_cluster\x18e \x01(\bR\fkeepsCluster\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\\\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12\x14\n" +
+	"\x05empty\x18g \x01(\bR\x05empty\"\\\n" +
 	"\x1bAppendEntriesChunkedRequest\x12'\n" +
 	"\x0fremaining_bytes\x18\x01 \x01(\x03R\x0eremainingBytes\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x86\x02\n" +
