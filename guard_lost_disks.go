@@ -3,6 +3,8 @@ package raft
 import (
 	"slices"
 	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
 // Suppose that A and B commit the write x while C is down. A loses its disk, and all three start. B
@@ -34,23 +36,38 @@ type lostDiskGuard struct {
 	heard heardCommit
 	short []ServerID // the other voters whose logs are known to end before heard
 
+	// isRefilling is true if a leader has found this server empty, and it has no entry of a leader's
+	// own term yet. That leader may have no commit index to send.
+	isRefilling bool
+
 	yieldingSince time.Time // when this server first let another go first, since it lost its leader
 }
 
-// heardCommit is the highest commit index that the leader of a term has sent to this server.
-type heardCommit struct{ index, term uint64 }
+// heardCommit is the commit index of the latest leader that has sent one to this server.
+type heardCommit struct {
+	index, term uint64
+	cluster     clusterid.ID // a cluster that is created anew uses the same terms again
+}
 
 // isMissedBy reports whether a candidate lacks committed entries that no recovery has given up.
 func (h heardCommit) isMissedBy(candidate voteRequest) bool {
 	return candidate.last.index < h.index && candidate.last.term <= h.term && !candidate.isRecovered()
 }
 
-// hearLeader notes the commit index in a request of the current leader. A heartbeat has none.
-func (g *lostDiskGuard) hearLeader(term, commit uint64) {
-	if commit > g.heard.index || commit > 0 && term != g.heard.term {
-		g.heard = heardCommit{commit, term}
+// hearLeader notes a request of the current leader, before the log takes its entries.
+func (g *lostDiskGuard) hearLeader(req *AppendEntriesRequest, log *raftLog) {
+	heard := heardCommit{req.LeaderCommitIndex, req.Term, clusterid.Tag(req.Cluster).ID()}
+	mayBeCapped := heard.index == req.PrevLogEntry+uint64(len(req.Entries)) // R3
+	if heard.index > g.heard.index || heard.index > 0 && (!mayBeCapped || heard.term != g.heard.term || heard.cluster != g.heard.cluster) {
+		g.heard = heard
 	}
 	g.short = nil
+	g.isRefilling = g.isRefilling || log.isEmpty()
+}
+
+// noteLogEnd notes the end of a log that matches the one of the leader of a term.
+func (g *lostDiskGuard) noteLogEnd(last entryID, term uint64) {
+	g.isRefilling = g.isRefilling && last.term < term
 }
 
 // hearShortLog notes that another server's log ends before the heard commit index. Once that holds
@@ -94,7 +111,7 @@ func (c *campaign) guardWithholdsOwnVote() bool {
 	for id := range c.granted { // their logs are no longer than this one
 		g.hearShortLog(id, n.otherVoters())
 	}
-	if g.heard.index > 0 && n.isFirstWarningInRole() {
+	if g.heard.index > 0 && len(c.granted) >= c.needed && n.isFirstWarningInRole() {
 		n.logger.Warn("this server lacks committed entries, and does not lead although a majority would elect it",
 			"last-index", n.log.last.index, "commit-index", g.heard.index,
 			"hint", "start the voter that has them; if it is lost for good, recover the cluster from the longest log")
@@ -106,7 +123,7 @@ func (c *campaign) guardWithholdsOwnVote() bool {
 // (rule 2). It then sets the time at which retryCampaign is due.
 func (c *campaign) guardLetsOthersGoFirst() bool {
 	n := c.node
-	isInDoubt := len(c.granted)-c.emptyVoters < c.needed || n.historyGuard.isRecoveredSince(n.log.last)
+	isInDoubt := len(c.granted)-c.emptyVoters < c.needed || n.guardCountsAsEmpty() || n.historyGuard.isRecoveredSince(n.log.last)
 	switch {
 	case !isInDoubt:
 		return false
@@ -126,3 +143,7 @@ func (c *campaign) guardLetsOthersGoFirst() bool {
 
 // isEmpty reports whether this server has no entry from a leader.
 func (l *raftLog) isEmpty() bool { return l.last.index <= 1 }
+
+// guardCountsAsEmpty reports whether this server may have lost its disk, and lack writes of earlier
+// terms (rule 2).
+func (n *node) guardCountsAsEmpty() bool { return n.log.isEmpty() || n.lostDiskGuard.isRefilling }

@@ -27,7 +27,8 @@ import (
 // A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
 // Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
 // systems that remember tokens. The same holds for a cluster or group that is created anew;
-// [Raft.Restore] says when one restore is not enough there.
+// [Raft.Restore] says when one restore is not enough there. A service without commands and without
+// a join list is created anew if lost disks leave it no majority, as one does in a cluster of two.
 func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
 	r.hasJobs.Store(true)
 	for ctx.Err() == nil {
@@ -60,11 +61,11 @@ func (n *node) recordJobs() {
 }
 
 // keepsTokens reports whether a log without commands must not give way to a member that has
-// bootstrapped again, because its indexes are the tokens of jobs. That ends when so many voters
-// refuse this candidate's cluster ID that no majority is left. The tokens have then gone back, and a
-// server that stays out protects nothing.
+// bootstrapped again and leads, because its indexes are the tokens of jobs. That holds only for a
+// voter, and ends when so many others refuse its cluster ID that no majority is left. The tokens
+// have then gone back, and a server that stays out protects nothing.
 func (n *node) keepsTokens() bool {
 	c := n.campaign
 	isOutvoted := c != nil && c.strangers+c.needed > len(n.configs.latest().config.voters())
-	return n.historyGuard.persistent.hasJobs && !isOutvoted
+	return n.historyGuard.persistent.hasJobs && n.isVoter() && !isOutvoted
 }

@@ -264,8 +264,7 @@ func (n *node) checkPeriodically() {
 	// Some services bootstrap each server as a cluster of one, and then let one server add the
 	// others. The added server is a leader too, and compares the two logs before it follows. That
 	// comparison uses only entries in memory (R24). So a server keeps its caches while it could
-	// still be added in that way: it leads its first term, has a short log, and at most one other
-	// member.
+	// still be added in that way.
 	if !n.mergeState().isNewWithShortLog() {
 		n.log.evictIfIdle()
 		// These two need no test for idleness. A busy node simply allocates them again.

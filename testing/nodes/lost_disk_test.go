@@ -257,6 +257,23 @@ func TestLogOfAServiceWithOnlyJobs(t *testing.T) {
 			}
 		})
 	})
+	t.Run("a non-voter gives it up", func(t *testing.T) {
+		bubble(t, options{size: 1, latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
+			replica := c.add()
+			replica.start()
+			c.must(c.leader().AddNonvoter(replica.id, replica.addr, 0, 0))
+			replica.startJob(untilDone)
+			c.converge()
+			first := c.nodes[0]
+			first.stop()
+			first.wipe()
+			first.bootstrap(members(first))
+			first.start()
+			c.must(c.leaderOf(first).AddNonvoter(replica.id, replica.addr, 0, 0))
+			first.apply("a")
+			c.expect("a")
+		})
+	})
 	t.Run("a server without a majority gives it up", func(t *testing.T) {
 		bubble(t, options{size: 2, latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
 			first, _ := start(c)
