@@ -29,7 +29,7 @@ func TestBoundServerRefusesOutsiderWithoutID(t *testing.T) {
 	}
 }
 
-// After a recovery by release 7, a member only offers the cluster's ID.
+// A recovered candidate only offers the cluster's ID.
 func TestMemberThatOffersTheIDIsRecognized(t *testing.T) {
 	r, own := newLeaseStage(t, "3").node("n1").raft, clusterid.New(2)
 	r.wireClusterID.Store(uint64(own.Binding()))

@@ -155,9 +155,9 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release of this library ignores the version that RequireVersion has stored, and starts
-// anyway. A member that is downgraded to such a release gets no entries from the leader. The member
-// itself does not know why, so the leader must report the reason.
+// hashicorp/raft ignores the version that RequireVersion has stored, and starts anyway. A member
+// that has gone back to it gets no entries from the leader. The member itself does not know why, so
+// the leader must report the reason.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -185,7 +185,7 @@ func TestDeviationsForRelaxedChecksMayPass(t *testing.T) {
 	relaxed := strings.Fields("Clock SnapshotAndRestore RestoreReplacesAll SnapshotIsOfItsMoment PersistEndsItsSink")
 	var options []CheckOption
 	for _, check := range relaxed {
-		options = append(options, Deviation(check, "a false alarm of an earlier release"))
+		options = append(options, Deviation(check, "a false alarm"))
 	}
 	newFSM := func() raft.FSM { return newTable(&tableFSM{}) }
 	CheckFSM(t, newFSM, tableCommand, options...)

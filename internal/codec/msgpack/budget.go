@@ -13,7 +13,7 @@ type Budget struct{ Received, Allocated int64 }
 const (
 	// MemoryPerByte is how many bytes a decoder may allocate for each byte received. Legitimate
 	// messages need at most five. The worst case is a message full of empty log entries, as encoded
-	// by an old release.
+	// by an old hashicorp/raft.
 	MemoryPerByte = 8
 
 	// memoryAhead is how many bytes a decoder may allocate before any input has arrived.

@@ -220,7 +220,7 @@ func (c Conditions) String() string {
 }
 
 // LostLogFile begins the error of FileDamaged if a file of the log was deleted, moved or replaced.
-// raftctl chooses its advice by this text, so the text is the same in all releases.
+// raftctl chooses its advice by this text, also for the previous release.
 const LostLogFile = "the log has lost a file"
 
 // LostSnapshot likewise begins the error of FileDamaged if the snapshot that the log continues is

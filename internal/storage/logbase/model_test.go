@@ -33,7 +33,7 @@ type limit struct {
 	excuses func(w *world, move, fault string) bool
 }
 
-// limits are the faults that release 14 has too. The manual lists those that can lose a write.
+// limits are the faults that remain. The manual lists those that can lose a write.
 var limits = []limit{
 	{"a backup fails halfway in an FSM that keeps its state, and no snapshot can reset it", func(w *world, _, fault string) bool {
 		return w.isLeftSpoilt && (fault == hasAnotherState || fault == refusesNeedlessly)
