@@ -123,7 +123,7 @@ func TestPeersJSONOfWindows(t *testing.T) {
 		return b
 	}
 	for name, content := range map[string][]byte{
-		"UTF-8": []byte(text), "UTF-8 with a mark": []byte("\ufeff" + text), "UTF-16 with a mark": utf16le("\ufeff" + text), "UTF-16": utf16le(text),
+		"UTF-8": []byte(text), "UTF-8 with a mark": []byte("\ufeff" + text), "UTF-16 with a mark": utf16le("\ufeff" + text),
 	} {
 		path := filepath.Join(t.TempDir(), "peers.json")
 		must(t, os.WriteFile(path, content, 0o600))
@@ -131,6 +131,11 @@ func TestPeersJSONOfWindows(t *testing.T) {
 		if err != nil || len(c.Servers) != 1 || c.Servers[0].ID != "n\u00f61" {
 			t.Errorf("the file in %s was read as %v, error %v", name, c, err)
 		}
+	}
+	path := filepath.Join(t.TempDir(), "peers.json")
+	must(t, os.WriteFile(path, utf16le(text), 0o600))
+	if _, err := ReadConfigJSON(path); err == nil || !strings.Contains(err.Error(), "save the file as UTF-8") {
+		t.Errorf("UTF-16 without a mark gives %v", err)
 	}
 }
 

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"strings"
+	"unicode"
+
+	"github.com/hashicorp/raft/internal/codec/handwritten"
 )
 
 const (
@@ -15,17 +17,13 @@ const (
 	shortestToken = 16
 )
 
-// withoutEncoding converts ASCII text that a Windows editor has saved with a byte-order mark, or as
-// UTF-16, into plain ASCII.
-var withoutEncoding = strings.NewReplacer("\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
-
 // readToken returns the token in a file.
 func readToken(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	b, err := handwritten.ReadFile(path)
 	if err != nil {
 		return "", err
 	}
-	token := strings.TrimSpace(withoutEncoding.Replace(string(b)))
+	token := strings.TrimFunc(string(b), func(r rune) bool { return r <= ' ' || r == '\ufeff' || unicode.IsSpace(r) })
 	if len(token) < shortestToken {
 		return "", fmt.Errorf("the token must have at least %d characters", shortestToken)
 	}

@@ -56,6 +56,8 @@ func TestReadToken(t *testing.T) {
 		{"\ufeff0123456789abcdef\r\n", "0123456789abcdef", ""},
 		{"\xff\xfe" + strings.Repeat("a\x00", 16) + "\r\x00\n\x00", "aaaaaaaaaaaaaaaa", ""},
 		{"\xfe\xff" + strings.Repeat("\x00a", 16), "aaaaaaaaaaaaaaaa", ""},
+		{"0123456789abcdef\r\x00\n\x00", "0123456789abcdef", ""}, // PowerShell has appended a line
+		{strings.Repeat("a\x00", 16), "", "save the file as UTF-8"},
 		{"", "", "at least 16 characters"},
 		{"0123456789abcde\n", "", "at least 16 characters"},
 		{"0123456789 abcdef", "", "one word"},

@@ -35,7 +35,7 @@ var debris = strings.NewReplacer("\ufeff", "", "\xff\xfe", "", "\xfe\xff", "", "
 
 // Read reads a PEM file. It ignores any text between blocks, and lines that begin with #.
 func Read(path string) (*File, error) {
-	text, err := handwritten.ReadFile(path)
+	text, err := handwritten.ReadWithZeros(path)
 	if err != nil {
 		return nil, err
 	}
