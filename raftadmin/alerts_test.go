@@ -275,7 +275,10 @@ func TestAlertRules(t *testing.T) {
 	add("a member without a target", healthy(3)[1:], "RaftMemberNotScraped")
 	add("a dead server", healthy(3).dead(1), "RaftServerDown")
 	add("a cut", healthy(3).replication(1, func(r *raft.Replication) { r.Phase = phaseUnreachable }), "RaftServerUnreachable")
-	add("a bad certificate", healthy(3).change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Error: "bad"} }), "RaftCertificateFailed")
+	add("a bad certificate", healthy(3).change(1, func(s *raft.Status) {
+		s.Certificate = &raft.Certificate{Error: "bad"}
+		list(s, health.CertificateRefused)
+	}), "RaftCertificateFailed")
 	add("a missed comparison", healthy(3).compared("", "n1 n2").change(1, func(s *raft.Status) {
 		s.Comparison.Missing = map[raft.ServerID]string{"n3": "no digest"}
 	}), "RaftNotCompared")

@@ -19,7 +19,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the reports in testdata/condi
 func withCondition(c health.Conditions) cluster {
 	switch all := healthy(3).comparing(time.Hour); c {
 	case health.CertificateExpires:
-		return all.change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Warning: "DETAIL"} })
+		return all.change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Warning: "DETAIL"}; list(s, c) })
 	case health.StatesDiffer:
 		return all.compared("", "n1", "n2", "n3")
 	case health.NoLeader:
@@ -27,9 +27,9 @@ func withCondition(c health.Conditions) cluster {
 	case health.NoMajority:
 		return all.in(2, c, time.Minute)
 	case health.TooOld:
-		return all.versioned(2).change(1, func(s *raft.Status) { s.Version = 1 })
+		return all.versioned(2).change(1, func(s *raft.Status) { s.Version = 1; list(s, c) })
 	case health.Removed:
-		return append(all, healthy(4)[3]).change(4, func(s *raft.Status) { s.Role = raft.RoleRemoved })
+		return append(all, healthy(4)[3]).change(4, func(s *raft.Status) { s.Role = raft.RoleRemoved; list(s, c) })
 	case health.Down:
 		return all.deadFor(1, time.Hour)
 	case health.OtherCluster:
@@ -65,5 +65,28 @@ func TestReportOnEachCondition(t *testing.T) {
 		if want, err := os.ReadFile(path); got.String() != string(want) {
 			t.Errorf("the report differs from %s (%v); -rewrite accepts it:\n%s", path, err, &got)
 		}
+	}
+}
+
+func TestOwnConditionsComeFromProblemsAlone(t *testing.T) {
+	long := raft.Duration{Duration: time.Minute}
+	s := &raft.Status{
+		ID: "n1", Role: raft.RoleRemoved, Members: []raft.Member{{ID: "n1", Staging: true}},
+		DisputedIndex: 7, WriteAge: long, WriteTime: long, RequiredVersion: 2, Diverged: true,
+		Space: &raft.Space{Low: true, Full: true}, Certificate: &raft.Certificate{Error: "bad", Warning: "soon"},
+	}
+	for c := range health.All.Each() {
+		s.Problems = nil
+		list(s, c&^health.Preferences)
+		if got := diagnoseOwnStatus(s); got.conditions() != c&^health.Preferences {
+			t.Errorf("with the problem %v, the conditions are %v", c, got.conditions())
+		}
+	}
+}
+
+func TestServerThatWaitsToUndoARestoreIsNotWell(t *testing.T) {
+	r := judge(healthy(3).change(1, func(s *raft.Status) { s.StoreError = "the restore has failed" }), now)
+	if s := r.Find("n1"); r.Health != Degraded || s.Level != Bad || s.State != "the restore has failed" {
+		t.Errorf("%s, and n1 is %s: %s", r.Health, s.Level, s.State)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // compared adds the result of a state comparison at entry 17 to every server's status. diverged
@@ -25,6 +26,7 @@ func (c cluster) compared(diverged string, sets ...string) cluster {
 	}
 	for _, a := range c {
 		a.status.Comparison, a.status.Diverged = verdict, strings.Contains(diverged, string(a.status.ID))
+		list(a.status, health.If(a.status.Diverged, health.Diverged))
 	}
 	return c
 }
@@ -56,11 +58,11 @@ func TestJudgeStatesAndVersions(t *testing.T) {
 			"Writes work. n3 needs attention. The state of n3 differs from the majority's at entry 17.\n",
 			"Keep a copy of the files of n3", "majority may be the wrong side", "treat its disk as lost", "raftctl compare 10.0.0.2:7000",
 		}, []string{"Check"}},
-		{"it has missed the verdict", healthy(3).compared("n3", "n1 n2", "n3").change(3, func(s *raft.Status) { s.Comparison, s.Diverged = nil, false }),
+		{"it has missed the verdict", healthy(3).compared("n3", "n1 n2", "n3").change(3, func(s *raft.Status) { s.Comparison, s.Diverged, s.Problems = nil, false, nil }),
 			Degraded, []string{"The state of n3 differs"}, nil},
 		{"only the leader reaches it", healthy(3).compared("n3", "n1 n2", "n3").silent(3, errStatusUnsupported), Degraded, []string{"The state of n3 differs"}, nil},
 		{"it is dead", healthy(3).compared("n3", "n1 n2", "n3").dead(3), Degraded, []string{"Writes work without n3.", "The state of n3 differs"}, nil},
-		{"a later comparison has missed it", healthy(3).compared("", "n1 n2").change(3, func(s *raft.Status) { s.Diverged = true }),
+		{"a later comparison has missed it", healthy(3).compared("", "n1 n2").change(3, func(s *raft.Status) { s.Diverged = true; list(s, health.Diverged) }),
 			Degraded, []string{"The state of n3 differs from the majority's.\n"}, nil},
 		{"it has been removed", healthy(3).compared("n4", "n1 n2 n3", "n4"), Well, nil, []string{"n4"}},
 		{"no majority", healthy(3).compared("", "n1", "n2", "n3"), Degraded,
@@ -72,7 +74,7 @@ func TestJudgeStatesAndVersions(t *testing.T) {
 
 		{"no requirement", healthy(3).versioned(0), Well, []string{"ROLE      VERSION  BEHIND", "leader    2        0", "requires no version yet."}, nil},
 		{"an old server before a requirement", healthy(3).versioned(0).change(3, func(s *raft.Status) { s.Version = 1 }), Well, []string{"follower  1 "}, nil},
-		{"too old", healthy(3).versioned(2).change(3, func(s *raft.Status) { s.Version = 1 }), Degraded, []string{
+		{"too old", healthy(3).versioned(2).change(3, func(s *raft.Status) { s.Version = 1; list(s, health.TooOld) }), Degraded, []string{
 			"Writes work without n3. One more failure", "gets no entries: it has version 1, and the cluster requires 2",
 			"Upgrade n3 to a binary with version 2", "The cluster requires version 2.",
 		}, []string{"Check"}},
