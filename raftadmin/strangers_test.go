@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/pauses"
@@ -119,7 +120,10 @@ func TestJudgeStrangers(t *testing.T) {
 		{"a copy of a member", append(healthy(3).withID(ours), twin).named(4), Degraded, "10.0.0.6:7000", true,
 			[]string{"Two servers have the same ID, n3", "Writes work. n3 at 10.0.0.6:7000"}},
 		{"a copy that can't ask the member", append(healthy(3).withID(ours).silent(3, errNotAsked).askedAfter(1), twin).named(4), Degraded, "10.0.0.6:7000", true, nil},
-		{"a follower rejects all entries", healthy(3).replication(3, func(r *raft.Replication) { r.Phase, r.Match, r.Behind = phaseProbing, 0, 7 }), Degraded, "", false,
+		{"a follower rejects all entries", healthy(3).replication(3, func(r *raft.Replication) { r.Phase, r.Match, r.Behind = phaseProbing, 0, 7 }).
+			change(2, func(s *raft.Status) {
+				s.Problems = []raft.Problem{{Server: "n3", Condition: health.NoEntries.String()}}
+			}), Degraded, "", false,
 			[]string{"Writes work without n3", "n3 at 10.0.0.3:7000 rejects the leader's entries"}},
 		{"a follower gets no snapshot", healthy(3).replication(3, func(r *raft.Replication) { r.Phase, r.Behind = phaseInstalling, 7 }), Degraded, "", false,
 			[]string{"waits for a snapshot", "One more failure"}},
