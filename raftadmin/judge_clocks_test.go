@@ -29,7 +29,7 @@ func TestClocks(t *testing.T) {
 		{about: "wrong local clock", seconds: []time.Duration{900, 900, 900}},
 		{about: "slow request", seconds: []time.Duration{0, 0, 0}, before: time.Minute},
 		{about: "slow answer", seconds: []time.Duration{0, 0, 0}, after: time.Minute},
-		{about: "earlier release", seconds: []time.Duration{none, 0, 0}},
+		{about: "a missing clock", seconds: []time.Duration{none, 0, 0}},
 		{about: "ahead", seconds: []time.Duration{0, 10, 0}, want: []string{"n2 is 10 s ahead"}},
 		{about: "as wrong as the local clock", seconds: []time.Duration{0, 3600, 3600}, want: []string{"n1 is 1 h behind"}},
 		{about: "two of five", seconds: []time.Duration{-20, 0, 0, 0, 30}, want: []string{"n1 is 20 s behind", "n5 is 30 s ahead"}},

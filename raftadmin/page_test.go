@@ -44,7 +44,7 @@ func TestPageShowsAddressesFirst(t *testing.T) {
 		want     string
 	}{
 		{clusterTemplate, ofCluster, `This is the page of n2\. The group is g1\.` + table + `The cluster&#39;s ID is .* Library release`},
-		{hostTemplate, hostPage{hostsReport: hosts, ID: "n2", Releases: "Library release: 6."}, `This is the page of n2\.` + table + `Library release`},
+		{hostTemplate, hostPage{hostsReport: hosts, ID: "n2", Releases: "Library release: 17."}, `This is the page of n2\.` + table + `Library release`},
 	} {
 		w := httptest.NewRecorder()
 		servePage(w, tt.template, tt.content)
