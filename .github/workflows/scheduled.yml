@@ -31,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # Earlier releases are built from their commits.
+          fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ matrix.go || '1.26' }}
@@ -79,7 +79,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # Earlier releases are built from their commits.
+          fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
           go-version: "1.26"

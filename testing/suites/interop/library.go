@@ -10,15 +10,15 @@ import (
 )
 
 // library is a Raft implementation and the node program that is built from it. The implementation
-// is this repository's current code, an earlier release of that code, or hashicorp/raft.
+// is this repository's current code, a commit from its history, or hashicorp/raft.
 type library struct {
 	name   string
 	binary string
 }
 
 // These constants are used in the names of libraries. This repository's current code is named
-// "ours". The name of a hashicorp/raft release begins with peerPrefix. The name of an earlier
-// release of this library begins with releasePrefix.
+// "ours". The name of a hashicorp/raft release begins with peerPrefix. The name of a
+// commit of this library begins with releasePrefix.
 const (
 	ours       = "ours"
 	peerPrefix = "upstream-"

@@ -19,7 +19,7 @@
 //	go run . search -for 10m                 # generated histories
 //	go run . play '3 old full:F:30 kill:L'   # one history
 //	go run . words                           # the words of histories
-//	go run . known                           # known.txt on the releases that had its faults
+//	go run . known                           # known.txt on the commits that had its faults
 //
 // See README.md.
 package main

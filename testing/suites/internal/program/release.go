@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// This file builds programs with an earlier release of this library, taken from the git history.
+// This file builds programs with a commit of this library, taken from the git history.
 // The parameter suites is always the path of testing/suites.
 
 // LastRelease is the commit of this library's newest release.

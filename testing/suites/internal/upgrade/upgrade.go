@@ -1,6 +1,6 @@
 //go:build unix
 
-// Package upgrade runs clusters of a test's own command, built with an earlier release and with
+// Package upgrade runs clusters of a test's own command, built with the last release and with
 // this checkout. The command lies in a folder of interop. Its arguments are a server's ID,
 // directory, HTTP address and Raft address, and then the Raft addresses of all servers. The command
 // must exit at the end of its standard input.
@@ -27,16 +27,16 @@ const suites = "../.."
 // Programs has the paths of the two builds, and of raftctl.
 type Programs struct{ Released, Current, raftctl string }
 
-// Build compiles the command in the working directory, with the release at commit. -short skips it.
-func Build(t *testing.T, commit string) Programs {
+// Build compiles the command in the working directory with both libraries. -short skips it.
+func Build(t *testing.T) Programs {
 	if testing.Short() {
 		t.Skip("this test builds two releases and starts processes, so -short skips it")
 	}
 	ctx, dir := t.Context(), t.TempDir()
-	if err := program.CheckRelease(ctx, suites, commit); err != nil {
+	if err := program.CheckRelease(ctx, suites, program.LastRelease); err != nil {
 		need.Missing(t, need.History, err)
 	}
-	source, err := program.ReleaseSource(ctx, suites, commit)
+	source, err := program.ReleaseSource(ctx, suites, program.LastRelease)
 	Must(t, err)
 	flags, err := program.ReleaseFlags(ctx, suites, source, dir)
 	Must(t, err)
@@ -61,7 +61,7 @@ type Cluster struct {
 	t *testing.T
 }
 
-// Found starts the servers n1 to n3 with the earlier release.
+// Found starts the servers n1 to n3 with the last release.
 func Found(t *testing.T, p Programs) *Cluster {
 	c := &Cluster{Programs: p, t: t, Join: child.FreeAddrs(t, 3)}
 	for i, web := range child.FreeAddrs(t, len(c.Join)) {

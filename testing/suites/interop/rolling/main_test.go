@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/testing/suites/internal/program"
 	"github.com/hashicorp/raft/testing/suites/internal/upgrade"
 )
 
@@ -82,7 +81,7 @@ func (c *cluster) expectRows(least int, servers []*upgrade.Server) {
 // The loop of docs/guides/upgrades.md upgrades processes from the last release while writes go on.
 // It stops after one server if the new binary loses rows.
 func TestUpgradeLoop(t *testing.T) {
-	p := upgrade.Build(t, program.LastRelease)
+	p := upgrade.Build(t)
 	t.Run("healthy", func(t *testing.T) {
 		c := found(t, p)
 		stop := c.keepWriting()

@@ -10,14 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/testing/suites/internal/program"
 	"github.com/hashicorp/raft/testing/suites/internal/upgrade"
 )
 
 // Servers of the last release are upgraded and rolled back, one at a time, while writes go on. Each
 // is killed as the leader, with timers and keys pending, and then leads with the other build.
 func TestTimersAndKeysAcrossReleases(t *testing.T) {
-	c := &cluster{Cluster: upgrade.Found(t, upgrade.Build(t, program.LastRelease)), t: t}
+	c := &cluster{Cluster: upgrade.Found(t, upgrade.Build(t)), t: t}
 	stop := c.keepWriting()
 	for _, binary := range []string{c.Current, c.Released} {
 		for i, s := range c.Servers {
