@@ -55,6 +55,7 @@ func TestReadToken(t *testing.T) {
 		{"0123456789abcdef\n", "0123456789abcdef", ""},
 		{"\ufeff0123456789abcdef\r\n", "0123456789abcdef", ""},
 		{"\xff\xfe" + strings.Repeat("a\x00", 16) + "\r\x00\n\x00", "aaaaaaaaaaaaaaaa", ""},
+		{"\xff\xfe" + strings.Repeat("a\x00", 16) + "\n", "aaaaaaaaaaaaaaaa", ""}, // a shell has appended a newline
 		{"\xfe\xff" + strings.Repeat("\x00a", 16), "aaaaaaaaaaaaaaaa", ""},
 		{"0123456789abcdef\r\x00\n\x00", "0123456789abcdef", ""}, // PowerShell has appended a line
 		{strings.Repeat("a\x00", 16), "", "save the file as UTF-8"},

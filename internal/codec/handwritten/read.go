@@ -40,5 +40,8 @@ func ReadWithZeros(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s has more than %d MiB: is it the right file?", path, maxSize>>20)
 	}
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), b)
+	if len(b)%2 == 1 { // half a character of UTF-16, such as a newline that a shell has appended
+		text = bytes.TrimSuffix(text, []byte("\ufffd"))
+	}
 	return text, err
 }
