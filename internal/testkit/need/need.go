@@ -1,7 +1,7 @@
 // Package need skips the tests that need more than Go and a few seconds, or more than this system
 // offers.
 //
-// A slow test runs only with RAFT_TEST_SLOW=1. A test that lacks a tool or an earlier release is
+// A slow test runs only with RAFT_TEST_SLOW=1. A test that lacks a tool or the git history is
 // skipped, unless the environment variable RAFT_TEST_REQUIRE names what is missing. CI lists there
 // all that it provides, separated by spaces, so that such a test fails.
 package need
@@ -16,7 +16,7 @@ import (
 
 const variable = "RAFT_TEST_REQUIRE"
 
-// History is the name of the git history, from which tests build earlier releases.
+// History is the name of the git history, from which tests build past commits.
 const History = "history"
 
 // Mount is the name of the right to mount file systems. .ci/mounts runs the tests of each package
