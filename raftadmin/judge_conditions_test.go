@@ -71,7 +71,7 @@ func TestReportOnEachCondition(t *testing.T) {
 func TestOwnConditionsComeFromProblemsAlone(t *testing.T) {
 	long := raft.Duration{Duration: time.Minute}
 	s := &raft.Status{
-		ID: "n1", Role: raft.RoleRemoved, Members: []raft.Member{{ID: "n1", Staging: true}},
+		ID: "n1", Members: []raft.Member{{ID: "n1", Staging: true}},
 		DisputedIndex: 7, WriteAge: long, WriteTime: long, RequiredVersion: 2, Diverged: true,
 		Space: &raft.Space{Low: true, Full: true}, Certificate: &raft.Certificate{Error: "bad", Warning: "soon"},
 	}
@@ -80,6 +80,17 @@ func TestOwnConditionsComeFromProblemsAlone(t *testing.T) {
 		list(s, c&^health.Preferences)
 		if got := diagnoseOwnStatus(s); got.conditions() != c&^health.Preferences {
 			t.Errorf("with the problem %v, the conditions are %v", c, got.conditions())
+		}
+	}
+}
+
+func TestFaultsThatAServerListsLateOrNever(t *testing.T) {
+	for want, s := range map[health.Conditions]*raft.Status{
+		health.DiskHangs: {WriteAge: raft.Duration{Duration: time.Second}},
+		health.Removed:   {Role: raft.RoleRemoved},
+	} {
+		if got := diagnoseOwnStatus(s).conditions(); got != want {
+			t.Errorf("the conditions are %v, want %v", got, want)
 		}
 	}
 }
