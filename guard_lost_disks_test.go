@@ -22,6 +22,22 @@ func TestHeardCommitFollowsTheLeader(t *testing.T) {
 	}
 }
 
+// It can neither campaign nor tell when all voters are too short, so it would refuse for ever.
+func TestServerWithoutAConfigurationVotesDespiteAHeardCommit(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"add", "n1"})
+	n := s.node("n1")
+	n.receive(&AppendEntriesRequest{RPCHeader: RPCHeader{3, []byte("n2"), []byte("addr-n2")}, Term: 2, PrevLogEntry: 300, PrevLogTerm: 2, LeaderCommitIndex: 300},
+		nil, func(any, error) {})
+	s.run(nil)
+	var isGranted bool
+	n.receive(&RequestVoteRequest{RPCHeader: RPCHeader{3, []byte("n2"), []byte("addr-n2")}, Term: 3, LastLogIndex: 1, LastLogTerm: 1},
+		nil, func(resp any, _ error) { isGranted = resp.(*RequestVoteResponse).Granted })
+	if s.run(nil); n.raft.lostDiskGuard.heard.index != 300 || !isGranted {
+		t.Errorf("with the heard commit index %d, the vote is granted: %t", n.raft.lostDiskGuard.heard.index, isGranted)
+	}
+}
+
 // A new leader may refill a server before it has a commit index to send.
 func TestVoterCountsAsEmptyUntilItHasAnEntryOfItsLeader(t *testing.T) {
 	s := newStage(t)

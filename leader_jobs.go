@@ -61,7 +61,7 @@ func (n *node) recordJobs() {
 }
 
 // keepsTokens reports whether a log without commands must not give way to a member that has
-// bootstrapped again and leads, because its indexes are the tokens of jobs. That holds only for a
+// bootstrapped again, because its indexes are the tokens of jobs. That holds only for a
 // voter, and ends when so many others refuse its cluster ID that no majority is left. The tokens
 // have then gone back, and a server that stays out protects nothing.
 func (n *node) keepsTokens() bool {

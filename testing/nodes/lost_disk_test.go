@@ -257,6 +257,20 @@ func TestLogOfAServiceWithOnlyJobs(t *testing.T) {
 			}
 		})
 	})
+	t.Run("also if the first server invites one of them", func(t *testing.T) {
+		bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			first, last := start(c)
+			second := c.nodes[1]
+			first.AddVoter(second.id, second.addr, 0, 0)
+			time.Sleep(10 * time.Second)
+			first.restart()
+			second.start()
+			time.Sleep(time.Minute)
+			if got := second.LastIndex(); got < last {
+				t.Errorf("the log has ended at %d, and now ends at %d", last, got)
+			}
+		})
+	})
 	t.Run("a non-voter gives it up", func(t *testing.T) {
 		bubble(t, options{size: 1, latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
 			replica := c.add()
