@@ -30,6 +30,9 @@ func (g *GroupTransport) CheckPeerTrust(id ServerID, addr ServerAddress) error {
 	return g.net.CheckPeerTrust(id, addr)
 }
 
+func (n *NetworkTransport) checkSecretProtects() error { return n.core.CheckSecretProtects() }
+func (g *GroupTransport) checkSecretProtects() error   { return g.net.checkSecretProtects() }
+
 // addCertificate adds the server's certificate to a status, and the problems with it. If new
 // connections with a majority of the voters fail, the problem is this server's. Otherwise it is
 // that of the peers with which they fail.
@@ -77,6 +80,9 @@ func (s *shared) distrusted(status *Status) (peers []Problem, isMajority bool) {
 		}
 		if err != nil {
 			reason := fmt.Sprintf("%s and %s %s%v", s.localID, m.ID, phrase.HandshakeFailed, err)
+			if phrase.IsOtherSecret(reason) {
+				reason = fmt.Sprintf("%s and %s %s", s.localID, m.ID, phrase.NoCommonSecret)
+			}
 			peers = append(peers, Problem{Server: m.ID, Condition: health.CertificateRefused.String(), Error: reason})
 		}
 		if m.Voter {

@@ -1,6 +1,6 @@
 // Package attest checks the sender IDs in messages against the TLS certificate of the connection's
-// remote end (R29), and watches a server's own certificate. The type parameter ID stands for
-// raft.ServerID.
+// remote end (R29), watches a server's own certificate, and derives certificates from a secret. The
+// type parameter ID stands for raft.ServerID.
 package attest
 
 import (
@@ -24,16 +24,19 @@ func CertifiedServers[ID ~string](cert *x509.Certificate) []ID {
 }
 
 // Peer holds the server IDs in the certificate of a connection's remote end. It is immutable.
-type Peer[ID ~string] struct{ Servers []ID }
+type Peer[ID ~string] struct {
+	Servers   []ID
+	HasSecret bool // the certificate comes from a secret, whose holder may use any ID
+}
 
-// Includes reports whether id is one of the server IDs in the peer's TLS certificate.
+// Includes reports whether the peer may use the server ID id.
 func (p *Peer[ID]) Includes(id []byte) bool {
 	for _, s := range p.Servers {
 		if string(s) == string(id) {
 			return true
 		}
 	}
-	return false
+	return p.HasSecret
 }
 
 // Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, because
@@ -59,7 +62,7 @@ var ErrUnnamedSender = errors.New("a request without a ServerID came with a cert
 // the ID in the certificate. Without an ID, the node would identify the sender by its address,
 // which is not authenticated.
 func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
-	if len(sender) == 0 {
+	if len(sender) == 0 && !p.HasSecret {
 		if len(p.Servers) != 1 {
 			return nil, ErrUnnamedSender
 		}

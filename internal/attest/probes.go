@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
@@ -104,7 +105,10 @@ func (ps *Probes) start(to probed, p *probe, maxAge time.Duration) {
 	running := make(chan struct{})
 	test := func() {
 		refusal := ps.Shake(to.id, to.addr)
-		if refusal != nil {
+		if refusal != nil && phrase.IsOtherSecret(refusal.Error()) {
+			ps.refused.Failed(ps.Logger.Error, "a new connection to a peer fails because of the secret", "peer", to.id, "error", refusal,
+				"hint", "give all servers the same secret")
+		} else if refusal != nil {
 			ps.refused.Failed(ps.Logger.Error, "a new connection to a peer fails because of a certificate", "peer", to.id, "error", refusal)
 		}
 		ps.mu.Lock()
@@ -120,5 +124,5 @@ func (ps *Probes) start(to probed, p *probe, maxAge time.Duration) {
 // IsRefusal reports whether the text of an error says that one end has rejected the other's
 // certificate. An error loses its type when it passes through gRPC or another server.
 func IsRefusal(text string) bool {
-	return strings.Contains(text, "x509: ") || strings.Contains(text, "remote error: tls: ")
+	return strings.Contains(text, "x509: ") || strings.Contains(text, "remote error: tls: ") || phrase.IsOtherSecret(text)
 }

@@ -168,7 +168,7 @@ func (r *reading) state(id string) *State {
 	case err != nil:
 	case r.distrust != nil && r.wasTrusted:
 		err = r.distrust
-	case id != "" && !(&Peer[string]{r.servers}).Includes([]byte(id)):
+	case id != "" && !(&Peer[string]{Servers: r.servers}).Includes([]byte(id)):
 		err = fmt.Errorf("%s is for %q, not for %q", c.name(c.presented[0]), r.servers, id)
 	}
 	s.Expires = slices.MinFunc(c.chain, byExpiry).NotAfter

@@ -74,3 +74,10 @@ func hostOf(address string) string {
 }
 
 func isLoopback(ip string) bool { return net.ParseIP(ip).IsLoopback() }
+
+// IsLoopback reports whether the host of hostPort is localhost or a loopback IP address. It resolves
+// no name.
+func IsLoopback(hostPort string) bool {
+	host := hostOf(hostPort)
+	return strings.EqualFold(host, "localhost") || isLoopback(host)
+}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/dial"
 )
 
@@ -44,12 +45,32 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, users *tls
 	var peer *identity
 	stage := noCertificate
 	c := users.Clone()
+	var secret *attest.Secret // the one that the server has chosen
+	if len(l.secrets) > 0 {
+		c.NextProtos = append(l.secrets.Protocols(), c.NextProtos...)
+		c.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return clientCertificate(secret, users, request)
+		}
+	}
 	c.ServerName = cmp.Or(name, c.ServerName)
 	// The VerifyConnection callback below verifies the certificate, and checks the server ID
 	// instead of the host name.
 	c.InsecureSkipVerify = true
 	c.VerifyPeerCertificate = nil
 	c.VerifyConnection = func(state tls.ConnectionState) error {
+		secret = l.secrets.Find(state.NegotiatedProtocol)
+		if claimsSecret := attest.ClaimsSecret(state.PeerCertificates[0]); secret != nil || claimsSecret || l.config == nil {
+			err := verifyHolder(secret, state)
+			switch {
+			case err == nil:
+				peer, stage = &identity{HasSecret: true}, acceptedCertificate
+			case claimsSecret:
+				stage = refusedCertificate
+			default:
+				stage = foreignCertificate
+			}
+			return err
+		}
 		if err := verifyServer(users, state); errors.As(err, new(x509.UnknownAuthorityError)) {
 			stage = foreignCertificate
 			return err
@@ -160,24 +181,32 @@ func (l *tlsLayer) accepted(raw net.Conn, timeout time.Duration) (net.Conn, *ide
 // serverHandshake performs the TLS handshake on an incoming connection, and returns the secured
 // connection and the server IDs in the client's certificate.
 func (l *tlsLayer) serverHandshake(raw net.Conn, timeout time.Duration) (net.Conn, *identity, error) {
-	users, err := l.currentConfig()
-	if err != nil {
-		return nil, nil, err
+	var secret *attest.Secret
+	choose := func(hello *tls.ClientHelloInfo) (c *tls.Config, err error) {
+		if c, secret, err = l.configForClient(hello.SupportedProtos); err != nil {
+			return nil, err
+		}
+		c = c.Clone()
+		c.ClientAuth = tls.RequireAndVerifyClientCert
+		c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs)
+		c.SessionTicketsDisabled = true
+		c.DynamicRecordSizingDisabled = true
+		return c, nil
 	}
-	c := users.Clone()
-	c.ClientAuth = tls.RequireAndVerifyClientCert
-	c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs)
-	// A configuration returned by this callback would override the settings made here.
-	c.GetConfigForClient = nil
-	c.SessionTicketsDisabled = true
-	c.DynamicRecordSizingDisabled = true
 	ctx, cancel := context.WithTimeout(l.open, timeout)
 	defer cancel()
-	conn := tls.Server(raw, c)
-	if err := conn.HandshakeContext(ctx); err != nil {
+	conn := tls.Server(raw, &tls.Config{GetConfigForClient: choose})
+	err := conn.HandshakeContext(ctx)
+	switch state := conn.ConnectionState(); {
+	case isAlert(err) && secret != nil && state.NegotiatedProtocol == "":
+		return nil, nil, ErrOtherSecret
+	case err != nil:
 		return nil, nil, err
+	case secret != nil:
+		return conn, &identity{HasSecret: true}, nil
+	default:
+		return conn, &identity{Servers: l.serverIDs(state.PeerCertificates[0])}, nil
 	}
-	return conn, &identity{Servers: l.serverIDs(conn.ConnectionState().PeerCertificates[0])}, nil
 }
 
 // peekedConn is a connection that first replays bytes already read from it.

@@ -1,0 +1,124 @@
+package attest
+
+import (
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file derives mutual TLS from a secret that the servers share. The secret is the seed of a
+// certificate authority's key, with which each holder signs a certificate for itself. Such a
+// certificate names no server, since its holder could sign any name. docs/internals/formats.md has
+// the derivation, which must never change.
+
+// MakeSecret is the command that prints a new secret.
+const MakeSecret = "openssl rand -hex 32"
+
+const authorityName = "raft secret"
+
+// Anyone who reaches a server can test guesses against its certificate at leisure. Only hexadecimal
+// digits pass, because a password, a comment or an unexpanded variable would work just as well.
+var wellFormed = regexp.MustCompile(`^[0-9a-fA-F]{32,}$`)
+
+var errMalformed = errors.New("a secret is 32 or more random hexadecimal digits, and nothing else; make one with: " + MakeSecret)
+
+// Secret is what a server derives from one secret. It is immutable.
+type Secret struct {
+	// Protocol is the application protocol (ALPN) by which a client offers the secret, and a server
+	// chooses it.
+	Protocol string
+
+	Authority   *x509.CertPool
+	Certificate tls.Certificate
+}
+
+// Secrets are those that a server has. Two servers connect if they have one in common.
+type Secrets []*Secret
+
+// ParseSecrets derives TLS from each word of a text. Its error quotes nothing.
+func ParseSecrets(text string) (secrets Secrets, err error) {
+	for _, word := range strings.Fields(strings.TrimPrefix(text, "\uFEFF")) {
+		if !wellFormed.MatchString(word) {
+			return nil, errMalformed
+		}
+		secret, err := deriveSecret(strings.ToLower(word))
+		if err != nil {
+			return nil, err
+		}
+		secrets = append(secrets, secret)
+	}
+	if len(secrets) == 0 {
+		return nil, errMalformed
+	}
+	return secrets, nil
+}
+
+func deriveSecret(digits string) (*Secret, error) {
+	seed, err := hkdf.Key(sha256.New, []byte(digits), nil, "raft authority 1", ed25519.SeedSize)
+	if err != nil {
+		return nil, err
+	}
+	key := ed25519.NewKeyFromSeed(seed)
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: authorityName}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	authority, err := sign(template, template, key, key)
+	if err != nil {
+		return nil, err
+	}
+	_, ownKey, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	own, err := sign(&x509.Certificate{Subject: pkix.Name{CommonName: "raft server"}}, authority, ownKey, key)
+	if err != nil {
+		return nil, err
+	}
+	fingerprint := sha256.Sum256(key.Public().(ed25519.PublicKey))
+	s := &Secret{
+		Protocol:    fmt.Sprintf("raft-secret-%x", fingerprint[:8]),
+		Authority:   x509.NewCertPool(),
+		Certificate: tls.Certificate{Certificate: [][]byte{own.Raw}, PrivateKey: ownKey, Leaf: own},
+	}
+	s.Authority.AddCert(authority)
+	return s, nil
+}
+
+// sign returns a certificate for key that is valid whatever a clock shows.
+func sign(template, parent *x509.Certificate, key, parentKey ed25519.PrivateKey) (*x509.Certificate, error) {
+	template.NotBefore, template.NotAfter = time.Date(1950, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
+	if err != nil {
+		return nil, err
+	}
+	return x509.ParseCertificate(der)
+}
+
+// Protocols returns the application protocols that offer the secrets.
+func (s Secrets) Protocols() (protocols []string) {
+	for _, secret := range s {
+		protocols = append(protocols, secret.Protocol)
+	}
+	return protocols
+}
+
+// Find returns the first secret that one of the protocols stands for, or nil.
+func (s Secrets) Find(protocols ...string) *Secret {
+	for _, secret := range s {
+		if slices.Contains(protocols, secret.Protocol) {
+			return secret
+		}
+	}
+	return nil
+}
+
+// ClaimsSecret reports whether an unverified certificate claims to come from a secret.
+func ClaimsSecret(cert *x509.Certificate) bool { return cert.Issuer.CommonName == authorityName }
