@@ -2,7 +2,7 @@
 // port, one connection to each other host, their heartbeats, and the fsyncs of one log. Each group
 // is an ordinary [raftnode.Node]:
 //
-//	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000"})
+//	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000", Secret: secret})
 //	...
 //	node, err := host.Open("tenant-17", fsm, "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000")
 //	...
