@@ -136,6 +136,8 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	switch {
+	case phrase.IsOtherSecret(c.Error):
+		return []string{adviseSecret(id)}
 	case attest.RefusedAlgorithm.MatchString(c.Error):
 		return []string{adviseAlgorithm(cmp.Or(c.called, string(id)), c.Error)}
 	case isUntrustedAuthorityError(c.Error):
@@ -149,6 +151,10 @@ func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	default:
 		return nil
 	}
+}
+
+func adviseSecret(id raft.ServerID) string {
+	return fmt.Sprintf("Restart %s with the same secret as the other servers.", id)
 }
 
 func adviseCertificates(servers []Server) (advice []string) {
