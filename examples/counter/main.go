@@ -7,6 +7,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"os"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -36,7 +37,7 @@ func main() {
 	addr := flag.String("raft", "", "the `address` for the other servers; those of all of them are the arguments")
 	flag.Parse()
 	c := new(counter)
-	node, err := raftnode.Open(raftnode.Config{Dir: *dir, Advertise: *addr, Join: flag.Args()}, c)
+	node, err := raftnode.Open(raftnode.Config{Dir: *dir, Advertise: *addr, Join: flag.Args(), Secret: os.Getenv("RAFT_SECRET")}, c)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -31,6 +31,7 @@ func main() {
 	httpAddress := flag.String("http", "127.0.0.1:8001", "its `address` for clients")
 	tokenFile := flag.String("token-file", "token", "the `file` with the operator's token")
 	flag.Parse()
+	c.Host.Secret = os.Getenv("RAFT_SECRET")
 	c.Seeds, c.Endpoint = flag.Args(), cmp.Or(c.Endpoint, "http://"+*httpAddress)
 
 	content, err := os.ReadFile(*tokenFile)

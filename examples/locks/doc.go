@@ -6,7 +6,8 @@
 //
 //	go run ./examples/locks
 //
-// Or start three, each with its own directory and addresses, and with the same list of all three:
+// Or start three, each with its own directory and addresses, and with the same list of all three. On
+// a network they also need the same output of "openssl rand -hex 32" in the variable RAFT_SECRET:
 //
 //	go run ./examples/locks -dir a -http 127.0.0.1:8001 -raft 127.0.0.1:7001 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 //

@@ -20,7 +20,7 @@ func main() {
 	web := flag.String("http", "127.0.0.1:8001", "the `address` of the service")
 	addr := flag.String("raft", "", "the `address` for the other servers; those of all of them are the arguments")
 	flag.Parse()
-	replica, err := machine.Open(raftnode.Config{Dir: *dir, Advertise: *addr, Join: flag.Args()})
+	replica, err := machine.Open(raftnode.Config{Dir: *dir, Advertise: *addr, Join: flag.Args(), Secret: os.Getenv("RAFT_SECRET")})
 	if err != nil {
 		log.Fatal(err)
 	}

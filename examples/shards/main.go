@@ -1,6 +1,7 @@
 // Shards is a key-value service whose keys are spread over 100 Raft groups. Start three processes:
 //
 //	go build ./examples/shards
+//	export RAFT_SECRET=$(openssl rand -hex 32)
 //	HOSTS="127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003"
 //	for i in 1 2 3; do ./shards -dir data$i -raft 127.0.0.1:700$i -http 127.0.0.1:800$i $HOSTS & done
 //	curl -X PUT -d blue 127.0.0.1:8001/keys/colour
@@ -33,6 +34,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"sync"
@@ -242,7 +244,7 @@ func main() {
 	web := flag.String("http", "127.0.0.1:8001", "the `address` of the service")
 	addr := flag.String("raft", "127.0.0.1:7001", "the Raft `address` of this host; the arguments are the Raft addresses of the founding hosts")
 	flag.Parse()
-	host, err := raftgroups.Open(raftgroups.Config{ID: "host-" + *addr, Dir: *dir, Advertise: *addr})
+	host, err := raftgroups.Open(raftgroups.Config{ID: "host-" + *addr, Dir: *dir, Advertise: *addr, Secret: os.Getenv("RAFT_SECRET")})
 	if err != nil {
 		log.Fatal(err)
 	}

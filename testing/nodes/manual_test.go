@@ -30,6 +30,7 @@ func _(ctx context.Context, command []byte) (any, error) {
 		Dir:       "data",
 		Advertise: "10.0.0.1:7000",
 		Join:      []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"},
+		Secret:    os.Getenv("RAFT_SECRET"),
 	}, fsm)
 
 	result, _, err := node.Propose(ctx, command) // write, on any server
@@ -81,8 +82,8 @@ func _(node *raftnode.Node) {
 }
 
 // docs/guides/groups.md
-func _(ctx context.Context, fsm raft.FSM, command []byte) (any, uint64, error) {
-	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000"})
+func _(ctx context.Context, fsm raft.FSM, command []byte, secret string) (any, uint64, error) {
+	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000", Secret: secret})
 	node, err := host.Open("tenant-17", fsm, "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000")
 	result, index, err := node.Propose(ctx, command)
 	return result, index, err

@@ -67,6 +67,7 @@ spec:
             - -join=kv-0.kv-peers:7000,kv-1.kv-peers:7000,kv-2.kv-peers:7000
             - -http-addr=:8000
             - -http-advertise=$(POD).kv-peers:8000
+            - -secret-file=/etc/kv/secret
             - -admin-token-file=/etc/kv/token
           env:
             - name: POD
@@ -100,10 +101,13 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kv}
-            - {name: token, mountPath: /etc/kv, readOnly: true}
+            - {name: credentials, mountPath: /etc/kv, readOnly: true}
       volumes:
-        - name: token
-          secret: {secretName: kv-admin}
+        - name: credentials
+          projected:
+            sources:
+              - secret: {name: kv-admin} # the file token, which the jobs have too
+              - secret: {name: kv-raft} # the file secret, which only the nodes have
   volumeClaimTemplates:
     - metadata:
         name: data

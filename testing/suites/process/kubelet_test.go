@@ -53,7 +53,10 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	script, err := filepath.Abs(filepath.Join(deployDir, "kv-backup"))
 	must(t, err)
 	must(t, os.Symlink(script, filepath.Join(k.dir, "kv-backup")))
-	must(t, os.WriteFile(filepath.Join(k.volume("", "token"), "token"), []byte(rand.Text()), 0o600))
+	token := rand.Text()
+	for file, content := range map[string]string{"token/token": token, "credentials/token": token, "credentials/secret": fmt.Sprintf("%x", rand.Text())} {
+		must(t, os.WriteFile(filepath.Join(k.volume("", filepath.Dir(file)), filepath.Base(file)), []byte(content), 0o600))
+	}
 	for _, port := range k.container().Ports {
 		// Keeps programs that listen on all addresses from taking this port.
 		l, err := net.Listen("tcp", "127.0.0.1:0")
