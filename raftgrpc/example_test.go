@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Raft shares a gRPC server with the service's own API. A real server would use TLS and stores on
-// disk, and list the addresses of all servers.
+// Raft shares a gRPC server with the service's own API. A real server would use TLS with
+// [raftgrpc.WithTLSServerIDs] and stores on disk, and list the addresses of all servers.
 func Example() {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -20,8 +20,7 @@ import (
 // WithTLSServerIDs is set.
 
 // WithTLSServerIDs authenticates servers by the certificates at both ends of each connection.
-// Without it anyone whom the [grpc.Server] admits, such as any client of the service, can
-// impersonate any server of the cluster.
+// A cluster on several machines needs this option or [WithUnverifiedServers].
 //
 // ids returns the IDs that the holder of a certificate may use. If it is nil, they are the
 // certificate's DNS names and URIs, compared exactly, without wildcards. A request meant for any
@@ -56,6 +55,9 @@ func (s *settings) identify(info credentials.AuthInfo) (*identity, error) {
 
 // caller returns the authenticated identity of a call's client, or nil without WithTLSServerIDs.
 func (t *Transport) caller(ctx context.Context) (*identity, error) {
+	if t.isConfined() {
+		return nil, t.admitConfined(ctx)
+	}
 	if t.serverIDs == nil {
 		return nil, nil
 	}

@@ -46,6 +46,7 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 	if err != nil {
 		return err
 	}
+	// Without TLS and raftgrpc.WithTLSServerIDs, the cluster starts only on loopback addresses.
 	transport := raftgrpc.New(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 
 	conf := raft.DefaultConfig()

@@ -45,6 +45,7 @@ func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
 		grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
 			return stream.Dial(raft.ServerAddress(addr), peerTimeout)
 		}),
+		raftgrpc.WithUnverifiedServers(), // the port serves no clients
 		raftgrpc.WithCallTimeout(peerTimeout),
 		raftgrpc.WithLogger(raft.SlogLogger(log)))}
 	t.Register(t.server)

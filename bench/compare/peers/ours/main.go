@@ -35,7 +35,7 @@ func openGRPC(s raft.Server, logger hclog.Logger) (raft.Transport, func() error,
 	if err != nil {
 		return nil, nil, err
 	}
-	trans := raftgrpc.New(s.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), raftgrpc.WithLogger(logger))
+	trans := raftgrpc.New(s.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), raftgrpc.WithUnverifiedServers(), raftgrpc.WithLogger(logger))
 	server := grpc.NewServer()
 	trans.Register(server)
 	go server.Serve(listener)
