@@ -94,7 +94,8 @@ func TestListOfServersMayComeFromAnyEditor(t *testing.T) {
 
 // An empty or partial list would end the monitoring and the backups.
 func TestWrongListOfServersReachesNoMachine(t *testing.T) {
-	for _, line := range []string{"n4", "n4 10.0.0.4n5 10.0.0.5", "n4 10.0.0.4:7000", "n4, 10.0.0.4", "n3 10.0.0.4", "n4\u00a0 10.0.0.4"} {
+	for _, line := range []string{"n4", "n4 10.0.0.4n5 10.0.0.5", "n4 10.0.0.4:7000", "n4, 10.0.0.4", "n3 10.0.0.4", "n4\u00a0 10.0.0.4",
+		"-oUser=x 10.0.0.4", "n4 -oUser=x", "$(id) 10.0.0.4", "../n4 10.0.0.4", "n4 [fd00::4$(id)]", "n4 [a-z]"} {
 		for _, b := range blocksIn(manualSection(t, "members.md#update-the-lists-of-servers")) {
 			out := paste(t, "echo '"+line+"' >> servers", b.commands)
 			if !strings.Contains(out, "line 4 of the file servers") || strings.Contains(out, "ssh ") {
