@@ -66,7 +66,7 @@ func (s *service) start() (http.Handler, error) {
 	if err := s.openAll(s.host.Open, stored); errors.Is(err, raftgroups.ErrClosed) {
 		return nil, err
 	} else if err != nil {
-		log.Printf("going on without some shards; to replace a damaged one, DELETE /damaged/SHARD and PUT /shards/SHARD: %v", err)
+		log.Printf("going on without some shards; to replace a damaged one, DELETE /damaged/SHARD and PUT /shards/SHARD: %q", err)
 	}
 	s.started = make(chan struct{})
 	go s.keepRefilling(s.refill())
@@ -121,7 +121,7 @@ func (s *service) keepRefilling(err error) {
 		case <-time.After(min(time.Duration(tries)*100*time.Millisecond, 5*time.Second)):
 		}
 		if err = s.refill(); err != nil && tries%20 == 0 {
-			log.Print(err)
+			log.Printf("some shards are still missing: %q", err)
 		}
 	}
 }
@@ -235,6 +235,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if body, err := h(r); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else {
+		w.Header().Set("Content-Type", "application/octet-stream") // or a browser could run a value as a page
 		w.Write(body)
 	}
 }

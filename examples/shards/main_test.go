@@ -182,3 +182,11 @@ func TestFormerFounderFoundsNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestValueIsNoPage(t *testing.T) {
+	w := httptest.NewRecorder()
+	handler(func(*http.Request) ([]byte, error) { return []byte("<script></script>"), nil }).ServeHTTP(w, httptest.NewRequest("GET", "/keys/a", nil))
+	if kind := w.Header().Get("Content-Type"); kind != "application/octet-stream" {
+		t.Errorf("the value is served as %s", kind)
+	}
+}
