@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft/internal/backupcall"
 	"github.com/hashicorp/raft/internal/codec/archive"
 	"github.com/hashicorp/raft/internal/node/snapio"
+	"github.com/hashicorp/raft/internal/redact"
 )
 
 // This file backs up and restores a cluster's state, in the archive format of
@@ -220,6 +221,7 @@ func (r *Raft) serveBackup(rpc RPC, req *ForwardRequest) (resp *ForwardResponse,
 	resp = r.forwardResponse()
 	step := req.backupStep()
 	result, err := r.backups.Serve(pulledNode{r}, r.stopping, step)
+	err = redact.Reveal(err) // whoever may take a backup may learn why the FSM refuses one
 	if step.Step == backupcall.Pull && len(result) == 0 && err == nil {
 		r.noteBackupDelivered()
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/redact"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
@@ -29,7 +30,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout(h.Raft))
 	defer cancel()
 	if err := checkReady(ctx, h.Raft); err != nil {
-		serveError(w, err, http.StatusServiceUnavailable)
+		serveError(w, redact.Error(err), http.StatusServiceUnavailable)
 		return
 	}
 	serveLine(w, "ready")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/redact"
 )
 
 // haltingCounter is a counter FSM that returns raft.Halt for the command "halt".
@@ -36,7 +37,7 @@ func (c *cluster) reopen(id, group string, fsm raft.FSM) {
 	must(c, err)
 }
 
-func TestStatusKeepsCauseOfHalt(t *testing.T) {
+func TestStatusKeepsAHalt(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		groups, host := c.found(3, abc...), c.hosts["c"]
 		var want []Fault
@@ -51,7 +52,7 @@ func TestStatusKeepsCauseOfHalt(t *testing.T) {
 			})
 			_, index, err := c.hosts["a"].Node(group).Propose(c.Context(), []byte("halt"))
 			must(c, err)
-			want = append(want, Fault{group, fmt.Sprintf("the FSM has halted at entry %d: no database", index)})
+			want = append(want, Fault{group, fmt.Sprintf("the FSM has halted at entry %d: %s", index, redact.Notice)})
 		}
 		expect := func(when string, want []Fault) {
 			c.Helper()

@@ -8,10 +8,11 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/raft/internal/redact"
 )
 
 // noncePrefix begins the Extensions of the log entry at which the servers compare their states. A
@@ -34,6 +35,7 @@ type Sum = func(context.Context) ([]byte, error)
 type Digester struct {
 	Capture func() (scheme string, sum Sum)
 	Go      func(func()) // starts a goroutine
+	Failed  func(error)  // gets the error of a sum, which an Answer does not quote
 
 	// Lock has the capacity 1, and lets one Digester of a host compute at a time; may be nil.
 	Lock chan struct{}
@@ -111,7 +113,10 @@ func (d *Digester) compute(ctx context.Context, nonce, scheme string, sum Sum) A
 		err = ctx.Err() // a canceled sum may have returned an incomplete digest
 	}
 	if err != nil {
-		return Answer{Missing: fmt.Sprintf("%s: %v", digestFailed, err)}
+		if ctx.Err() == nil {
+			d.Failed(err)
+		}
+		return Answer{Missing: digestFailed + ": " + redact.Text(redact.Mark(err, ctx.Err()))}
 	}
 	// Hash the digest, because the FSM's digest may reveal the state and have any length.
 	salted := sha256.Sum256(append([]byte(nonce), digest...))

@@ -17,7 +17,7 @@ type blockingSums struct {
 }
 
 func (s *blockingSums) digester(lock chan struct{}) *Digester {
-	return &Digester{Lock: lock, Go: func(f func()) { go f() }, Capture: func() (string, Sum) {
+	return &Digester{Lock: lock, Failed: func(error) {}, Go: func(f func()) { go f() }, Capture: func() (string, Sum) {
 		s.captured.Add(1)
 		return "", func(context.Context) ([]byte, error) {
 			s.called.Add(1)
