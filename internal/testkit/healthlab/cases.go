@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/redact"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -190,7 +191,7 @@ func fsmCases() []Case {
 			},
 		},
 		{
-			Condition: health.NoState, Advice: "an injected fault",
+			Condition: health.NoState, Advice: redact.Notice,
 			Cause: func(l *Lab, s *Server) {
 				l.leaveBehind(s)
 				s.failsRestores.Store(true)
