@@ -33,8 +33,8 @@ func (t grpcTransport) Close() error {
 // [raftgrpc.Transport], so that testing/suites/process can run the same fault tests on gRPC as on
 // TCP.
 func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
-	if conf.tlsCert != "" {
-		return nil, errors.New("-tls-cert: a program built with the tag grpc does not support TLS between nodes")
+	if conf.tlsCert != "" || conf.secret != "" {
+		return nil, errors.New("-tls-cert, -secret-file: a program built with the tag grpc does not support TLS between nodes")
 	}
 	stream, err := listenForPeers(conf)
 	if err != nil {
