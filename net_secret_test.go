@@ -24,6 +24,14 @@ func TestSecretAdmitsItsHolders(t *testing.T) {
 	authority := newAuthority(t)
 	secret := func(text string) *TransportTLS { return withSecret(t, new(TransportTLS), text) }
 	both := func(text string) *TransportTLS { return withSecret(t, certified(authority, "a", "b"), text) }
+	pinned := func(settings *TransportTLS) *TransportTLS {
+		config, err := settings.Config()
+		must(t, err)
+		config = config.Clone()
+		config.MinVersion, config.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
+		settings.Config = func() (*tls.Config, error) { return config, nil }
+		return settings
+	}
 	for _, tt := range []struct {
 		name string
 		ends [2]*TransportTLS
@@ -34,6 +42,8 @@ func TestSecretAdmitsItsHolders(t *testing.T) {
 		{"a secret is dropped", [2]*TransportTLS{secret(newSecret), secret(oldSecret + newSecret)}, nil},
 		{"a certificate is added", [2]*TransportTLS{secret(oldSecret), both(oldSecret)}, nil},
 		{"only certificates remain", [2]*TransportTLS{certified(authority, "a", "b"), both(oldSecret)}, nil},
+		{"certificates for TLS 1.2 are added", [2]*TransportTLS{secret(oldSecret), pinned(both(oldSecret))}, nil},
+		{"only those for TLS 1.2 remain", [2]*TransportTLS{pinned(certified(authority, "a", "b")), pinned(both(oldSecret))}, nil},
 		{"another secret", [2]*TransportTLS{secret(oldSecret), secret(newSecret)}, transport.ErrOtherSecret},
 		{"another secret and a certificate", [2]*TransportTLS{secret(oldSecret), both(newSecret)}, transport.ErrOtherSecret},
 		{"a certificate", [2]*TransportTLS{secret(oldSecret), certified(authority, "a", "b")}, transport.ErrOtherSecret},

@@ -47,6 +47,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, users *tls
 	c := users.Clone()
 	var secret *attest.Secret // the one that the server has chosen
 	if len(l.secrets) > 0 {
+		c.MaxVersion = 0 // a secret needs TLS 1.3; with certificates, the server applies the user's limit
 		c.NextProtos = append(l.secrets.Protocols(), c.NextProtos...)
 		c.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return clientCertificate(secret, users, request)
