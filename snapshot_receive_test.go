@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/node/partial"
+	"github.com/hashicorp/raft/internal/redact"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -149,6 +150,10 @@ func TestRefusedSnapshotIsRemembered(t *testing.T) {
 	r.partialSnapshot.Refuse(6, errors.New("the error of another transfer"))
 	if got := r.answerArrived(7); !slices.Equal(got.Indexes, []uint64{0}) || string(got.Reason) != errInjected.Error() {
 		t.Errorf("got offset %v and reason %q, want 0 and the injected error", got.Indexes, got.Reason)
+	}
+	r.partialSnapshot.Refuse(7, redact.Mark(errors.New("a row"), nil))
+	if got := r.answerArrived(7); string(got.Reason) != redact.Notice {
+		t.Errorf("got the reason %q for an error of the FSM", got.Reason)
 	}
 	if _, err := r.receive(8, 0, 10_000); !errors.Is(err, errInjected) {
 		t.Fatal(err)
