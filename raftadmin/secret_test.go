@@ -94,6 +94,10 @@ func TestStatusOfAServerWithAWrongSecret(t *testing.T) {
 		s.restart("n3", wrongSecret, false)
 		time.Sleep(time.Minute)
 		s.expect(1, "Restart n3 with the same secret", "status", "-tls", s.right, "n1:7000")
+		s.expect(1, "restart it without this check", "status", "-tls", s.right, "-restart", "n3", "n1:7000")
+		if _, output := s.network.raftctl("status", "-tls", s.right, "n1:7000"); strings.Contains(output, "Restart no server") {
+			s.Errorf("the advice contradicts itself:\n%s", output)
+		}
 	})
 }
 
