@@ -21,6 +21,13 @@ func advertising(address raft.ServerAddress, options ...grpc.DialOption) *raftgr
 // wrapper hides all but the methods of raft.Transport.
 type wrapper struct{ raft.Transport }
 
+// providing gives one address for every server.
+type providing raft.ServerAddress
+
+func (p providing) ServerAddr(raft.ServerID) (raft.ServerAddress, error) {
+	return raft.ServerAddress(p), nil
+}
+
 func TestStartOffLoopbackNeedsAnOption(t *testing.T) {
 	// The server is no member, so it dials nobody.
 	start := func(trans *raftgrpc.Transport, member raft.ServerAddress) error {
@@ -45,6 +52,9 @@ func TestStartOffLoopbackNeedsAnOption(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "WithUnverifiedServers") {
 				t.Errorf("the start with %s returns %v", address, err)
 			}
+		}
+		if err := start(advertising(local, raftgrpc.WithServerAddressProvider(providing(address))), local); err == nil {
+			t.Errorf("a server starts although its provider tells its peers %s", address)
 		}
 		must(t, start(advertising(address, raftgrpc.WithUnverifiedServers()), address))
 		must(t, start(advertising(address, raftgrpc.WithTLSServerIDs(nil)), address))
