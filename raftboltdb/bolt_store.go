@@ -208,7 +208,7 @@ func (s *BoltStore) Stats() bbolt.Stats {
 // Set stores a value under a key. An empty key is an error.
 func (s *BoltStore) Set(k, v []byte) error {
 	return s.update(func(tx *bbolt.Tx) error {
-		return tx.Bucket(bucketConf).Put(k, v)
+		return putValue(tx.Bucket(bucketConf), k, v)
 	})
 }
 
@@ -226,7 +226,7 @@ func (s *BoltStore) SetAll(values []raft.StableValue) error {
 			if val == nil {
 				val = uint64Bytes(v.Number)
 			}
-			if err := conf.Put(v.Key, val); err != nil {
+			if err := putValue(conf, v.Key, val); err != nil {
 				return fmt.Errorf("%s: %w", v.Key, err)
 			}
 		}

@@ -2,6 +2,7 @@ package raftboltdb
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -253,5 +254,33 @@ func TestEmptyingLoadsNoPages(t *testing.T) {
 	}
 	if got := contents(t, s); got != "0..0: " {
 		t.Errorf("the log is %s, want an empty log", got)
+	}
+}
+
+// Four values that are too large make a leaf that bbolt writes, but can't read.
+func TestTooLarge(t *testing.T) {
+	s := openNew(t)
+	large := make([]byte, maxValue+1) // never touched, so it takes no memory
+	for name, err := range map[string]error{
+		"StoreLogs": s.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2, Data: large[1:], Extensions: large[:1]}}),
+		"Set":       s.Set([]byte("key"), large),
+		"SetAll":    s.SetAll([]raft.StableValue{{Key: []byte("key"), Bytes: large}}),
+	} {
+		if !errors.Is(err, raft.ErrEntryTooLarge) {
+			t.Errorf("%s returns %v", name, err)
+		}
+	}
+	if last, err := s.LastIndex(); last != 0 || err != nil {
+		t.Errorf("the log ends at %d, %v", last, err)
+	}
+	must(t, s.StoreLogs(entries(1, 2, 1)))
+
+	// The source of a migration is a transaction that is never committed.
+	from, err := s.db.Begin(true)
+	must(t, err)
+	defer from.Rollback()
+	must(t, from.Bucket(bucketLogs).Put(uint64Bytes(3), large))
+	if err := openNew(t).copyFrom(from); !errors.Is(err, raft.ErrEntryTooLarge) {
+		t.Errorf("a migration returns %v", err)
 	}
 }

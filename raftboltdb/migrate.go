@@ -15,7 +15,7 @@ import (
 //
 // The two libraries have the same file format, so a file need not be migrated to be opened.
 // Migrating still has two benefits: the copy has no free pages, and the source file stays
-// unchanged.
+// unchanged. A file with an entry beyond [BoltStore.MaxEntrySize] is refused, so open that as it is.
 func MigrateToV2(source, destination string) (*BoltStore, error) {
 	if _, err := os.Stat(destination); err == nil {
 		return nil, fmt.Errorf("file exists in destination %v", destination)
@@ -84,5 +84,5 @@ func copyBucket(to, from *bbolt.Bucket) error {
 		return errors.New("the source file has no such bucket")
 	}
 	to.FillPercent = fillPercent
-	return from.ForEach(to.Put)
+	return from.ForEach(func(key, val []byte) error { return putValue(to, key, val) })
 }
