@@ -128,7 +128,8 @@ func (l *leadership) acceptsNoCommands() bool {
 
 // claimProposals takes over the proposals of a batch that may be appended, and returns them. It
 // drops proposals whose callers have given up. It rejects forwarded proposals that were meant for
-// another leader or come from a non-member, and commands that don't fit on the disk (R35).
+// another leader or come from a non-member, and commands that don't fit into the store or on the
+// disk (R35).
 func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
 	return slices.DeleteFunc(batch, func(f *logFuture) bool {
@@ -139,9 +140,12 @@ func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 			return true
 		}
 		if err == nil && f.log.Type == LogCommand {
-			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.node.diskSpace.fits(sum) {
+			switch sum := bytes + int64(logSize(f.log)); {
+			case l.node.entryLimit.refuses(f.log):
+				err = ErrEntryTooLarge
+			case lacksSpace || !l.node.diskSpace.fits(sum):
 				err = ErrDiskFull
-			} else {
+			default:
 				bytes = sum
 			}
 		}

@@ -1312,3 +1312,25 @@ func TestCallsDoNotExpireOnceTheBacklogIsApplied(t *testing.T) {
 		t.Error("the deadline is still set")
 	}
 }
+
+type limitedStore struct{ *InmemStore }
+
+func (limitedStore) MaxEntrySize() int { return 4 }
+
+// A server refuses what its store can't hold, whatever its role, and through a cache and a wrapper.
+func TestEntryLimitOfTheStore(t *testing.T) {
+	store := limitedStore{NewInmemStore()}
+	cache, err := NewLogCache(1, store)
+	must(t, err)
+	for _, logs := range []LogStore{store, cache, struct{ *LogCache }{cache}} {
+		n, err := newNode(testConfig(), new(journal), logs, store, NewInmemSnapshotStore(), addrTransport{})
+		must(t, err)
+		if got := n.entryLimit.Load(); got != 4 {
+			t.Fatalf("%T: the limit is %d", logs, got)
+		}
+		applied := n.api.ApplyLog(Log{Data: []byte("fits"), Extensions: []byte("x")}, 0).Error()
+		if _, _, proposed := n.api.Propose(t.Context(), []byte("large")); applied != ErrEntryTooLarge || proposed != ErrEntryTooLarge {
+			t.Errorf("%T: ApplyLog returns %v, and Propose %v", logs, applied, proposed)
+		}
+	}
+}

@@ -128,7 +128,8 @@ func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadC
 // keeps accepting writes; the progress is logged. If the archive is damaged, truncated or not a
 // backup, or if ctx ends before it has been read, nothing changes and the error matches
 // [ErrNoEffect]. Writes then wait while the leader takes a snapshot of the old state, so that it
-// can roll back if the FSM refuses the new one; see Restore.
+// can roll back if the FSM refuses the new one; see Restore. A state that can't fit on the disk of
+// the leader's [FileSnapshotStore] is refused before it is read, also without an effect.
 //
 // If ctx ends after the archive has been read, the restore goes on, and the call returns within a
 // second with an error that leaves the outcome open. The call also returns then if a Read of backup

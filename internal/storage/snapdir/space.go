@@ -2,6 +2,7 @@ package snapdir
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
@@ -113,6 +114,40 @@ func (s *Store) leavesHeadroom(n int) bool {
 	}
 	space := s.Watch.Measure()
 	return space.Total == 0 || space.Free-int64(n) >= headroom
+}
+
+// bestCompression is the most by which a file system that copies on write may shrink a file.
+const bestCompression = 32
+
+// CheckRoom returns an error that wraps ErrTooLarge if a state of the given size won't fit, even
+// with all that freeSpace can free. Writing it would delete the older snapshots, and then fail.
+func (s *Sink) CheckRoom(size int64) error {
+	store := s.store
+	store.FreeRemoved()
+	space := store.measure()
+	store.mu.Lock()
+	base := store.base
+	store.mu.Unlock()
+	room := max(space.Free+reserveSize+store.SizeOfOlder(base)-store.Headroom.Load(), 0)
+	least := size
+	if space.CopiesOnWrite {
+		least /= bestCompression
+	}
+	if space.Total > 0 && least > room {
+		return fmt.Errorf("it has %d bytes, and there is room for %d: %w", size, room, ErrTooLarge)
+	}
+	return nil
+}
+
+// measure returns the space of the store's disk, whether or not that is watched.
+func (s *Store) measure() vfs.Space {
+	if s.Watch.Measure != nil {
+		return s.Watch.Measure()
+	}
+	if _, isReal := s.fs.(vfs.OS); isReal {
+		return vfs.SpaceOf(s.Dir)
+	}
+	return vfs.Space{}
 }
 
 // SizeOf returns the size of a snapshot's state, or 0 if its metadata is missing or damaged. Callers
