@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 var damages = flag.Int("damages", 100, "how many times a file is damaged at random")
@@ -189,5 +190,33 @@ func TestLockFileLost(t *testing.T) {
 				t.Error(got)
 			}
 		})
+	}
+}
+
+// A library or a file of LMDB 1.0 is no damage, and must not lead anybody to discard the files.
+func TestOtherVersionIsNoDamage(t *testing.T) {
+	s := openNew(t)
+	must(t, s.Close())
+	check := func(want string) {
+		t.Helper()
+		_, writing := NewMDBStore(s.base())
+		_, reading := openReadOnly(s.dir.path)
+		for _, err := range []error{writing, reading} {
+			if !vfs.IsUnreadable(err) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "damaged") {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+	}
+
+	file, err := os.ReadFile(s.dir.data())
+	must(t, err)
+	copy(file[laterPageHead-8:], file[pageHead-8:pageHead+metaSize])
+	must(t, os.WriteFile(s.dir.data(), file, fileMode))
+	check("the format of LMDB 1.0")
+
+	defer func(real func() (int, int, int)) { libraryVersion = real }(libraryVersion)
+	for _, v := range [][3]int{{1, 0, 1}, {0, 9, 90}} {
+		libraryVersion = func() (int, int, int) { return v[0], v[1], v[2] }
+		check("needs LMDB 0.9")
 	}
 }

@@ -47,6 +47,9 @@ type reader interface {
 // openReadOnly opens the environment in the directory path. It detects the same damage as
 // [NewMDBStore].
 func openReadOnly(path string) (*readOnlyStore, error) {
+	if err := checkLibrary(); err != nil {
+		return nil, err
+	}
 	dir, err := lockDir(path, syscall.LOCK_SH)
 	if err != nil {
 		return nil, err

@@ -97,6 +97,33 @@ func errorOf(rc C.int) error {
 	}
 }
 
+// libraryVersion returns the version of the library that the process has loaded, which need not be
+// that of the header. It is a variable so that tests can replace it.
+var libraryVersion = func() (major, minor, patch int) {
+	var a, b, c C.int
+	C.mdb_version(&a, &b, &c)
+	return int(a), int(b), int(c)
+}
+
+// checkLibrary refuses a library with another file format than verify.go reads. The previews of
+// LMDB 1.0 begin at 0.9.90.
+func checkLibrary() error {
+	major, minor, patch := libraryVersion()
+	if major == 0 && minor == 9 && patch < 90 {
+		return nil
+	}
+	return versionError(fmt.Sprintf("raftmdb needs LMDB 0.9, but this program has loaded LMDB %d.%d.%d, "+
+		"which has another file format: build and run it with 0.9", major, minor, patch))
+}
+
+// versionError reports a library or a file of another version than 0.9. It wraps an errno, so that
+// no caller takes it for damage; see vfs.IsUnreadable.
+type versionError string
+
+func (e versionError) Error() string { return string(e) }
+
+func (versionError) Unwrap() error { return syscall.ENOTSUP }
+
 // env is an open environment: a directory with data.mdb and lock.mdb.
 type env struct{ c *C.MDB_env }
 

@@ -95,6 +95,9 @@ func open(base string, mapSize uint64, sync bool) (*MDBStore, error) {
 
 // openAt opens the store whose files are directly in the directory path.
 func openAt(path string, mapSize uint64, sync bool) (*MDBStore, error) {
+	if err := checkLibrary(); err != nil {
+		return nil, err
+	}
 	dir, err := openDirectory(path, sync)
 	if err != nil {
 		return nil, err

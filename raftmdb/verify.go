@@ -52,6 +52,8 @@ const (
 	dbSize   = 48
 	metaSize = 136
 
+	laterPageHead = 24 // in LMDB 1.0, a transaction's ID follows the page's number
+
 	branchPage   = 1
 	leafPage     = 2
 	overflowPage = 4
@@ -72,6 +74,9 @@ const (
 	metaMagic   = 0xBEEFC0DE
 	metaVersion = 1
 )
+
+const errLaterFormat = versionError("it has the format of LMDB 1.0, and raftmdb needs that of 0.9 " +
+	"(if raftmdb itself has created it with 1.0, it is empty)")
 
 var order = binary.NativeEndian
 
@@ -99,6 +104,9 @@ func readMeta(f io.ReaderAt, at int64) (meta, error) {
 	b := make([]byte, pageHead+metaSize)
 	if _, err := f.ReadAt(b, at); err != nil {
 		return meta{}, err
+	}
+	if order.Uint16(b[laterPageHead-6:]) == metaPage && order.Uint32(b[laterPageHead:]) == metaMagic {
+		return meta{}, errLaterFormat
 	}
 	flags := order.Uint16(b[10:])
 	b = b[pageHead:]
