@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -43,8 +45,32 @@ func (t *Transport) CheckPeerTrust(id raft.ServerID, addr raft.ServerAddress) er
 	return t.probes.Distrust(string(id), string(addr))
 }
 
-// shakeHands opens a connection and ends it. It returns only errors about certificates.
-func (t *Transport) shakeHands(id, addr string) error {
+// shakeHands tests a new connection, and returns only errors about certificates. In TLS 1.3 a peer
+// refuses a certificate after the client's handshake. If gRPC's first write then fails, it reports
+// that in place of the peer's alert. So such a failure is tried again, and counts if it persists.
+func (t *Transport) shakeHands(id, addr string) (err error) {
+	const attempts = 3
+	for range attempts {
+		err = t.tryConnection(id, addr)
+		switch {
+		case err == nil || attest.IsRefusal(err.Error()):
+			return err
+		case !isFailedFirstWrite(err.Error()):
+			return nil
+		}
+	}
+	return fmt.Errorf("the peer closes each connection right after the handshake, as it does if it refuses this server's certificate: %w", err)
+}
+
+// isFailedFirstWrite reports whether gRPC's reason for a failed connection is a write after the
+// handshake.
+func isFailedFirstWrite(reason string) bool {
+	has := func(s string) bool { return strings.Contains(reason, s) }
+	return (has("failed to write ") || has("write tcp")) && !has("while dialing") && !has("handshake failed")
+}
+
+// tryConnection opens a connection and ends it. It returns gRPC's reason if the connection fails.
+func (t *Transport) tryConnection(id, addr string) error {
 	c, err := t.conns.dial(raft.ServerID(id), t.reach(raft.ServerID(id), raft.ServerAddress(addr)), false)
 	if err != nil {
 		return nil
@@ -58,10 +84,7 @@ func (t *Transport) shakeHands(id, addr string) error {
 			return nil
 		}
 	}
-	if err := dialFailure(ctx, c); attest.IsRefusal(err.Error()) {
-		return err
-	}
-	return nil
+	return dialFailure(ctx, c)
 }
 
 // spawn runs a function on a goroutine that Close waits for, unless the transport is closed.

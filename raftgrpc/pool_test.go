@@ -1,6 +1,10 @@
 package raftgrpc
 
 import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,5 +41,22 @@ func TestPoolForgetsServers(t *testing.T) {
 	take := func(id raft.ServerID) *conn { return p.take(id, "nowhere:1") }
 	if len(p.conns) != 2 || take("a") != recent || take("a") != nil || take("b") != nil || take("c") != used {
 		t.Errorf("%d connections are open", len(p.conns))
+	}
+}
+
+// gRPC parses a target as a URL, and must get the address back from it.
+func TestDialerGetsTheAddress(t *testing.T) {
+	for _, addr := range []string{"10.0.0.1:7000", "kv_2.peers:7000", "[fd00::2]:7000", "[fe80::2%eth0]:7000", "[fe80::2%12]:7000"} {
+		c, err := grpc.NewClient(targetOf(raft.ServerAddress(addr)), grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(_ context.Context, dialed string) (net.Conn, error) {
+				return nil, fmt.Errorf("dialed <%s>", dialed)
+			}))
+		if err == nil {
+			err = c.Invoke(t.Context(), "/a/b", nil, nil)
+			c.Close()
+		}
+		if !strings.Contains(err.Error(), "dialed <"+addr+">") {
+			t.Errorf("%s: %v", addr, err)
+		}
 	}
 }
