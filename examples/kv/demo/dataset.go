@@ -14,9 +14,9 @@ import (
 	"strings"
 )
 
-// maxFile is the size of the largest file that the demo loads. A kv node accepts values of up to 64
-// MiB by default.
-const maxFile = 64 << 20
+// maxFile is the size of the largest file that the demo loads. A kv node accepts values of up to
+// 8 MiB by default.
+const maxFile = 8 << 20
 
 // An item is a file to load. The key is its path below the root.
 type item struct {
