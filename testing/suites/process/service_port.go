@@ -66,7 +66,7 @@ func (s *stranger) joinAs(ctx context.Context, lead *node, id string) error {
 func (s *stranger) announceUploads(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	const request = "PUT /kv/stranger HTTP/1.1\r\nHost: x\r\nContent-Length: 67108864\r\n\r\n"
+	const request = "PUT /kv/stranger HTTP/1.1\r\nHost: x\r\nContent-Length: 8388608\r\n\r\n"
 	for range 4 {
 		for _, n := range s.c.nodes {
 			if conn, err := s.dial(ctx, n, n.http); err == nil {
