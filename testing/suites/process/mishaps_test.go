@@ -42,6 +42,17 @@ func blockWith(t *testing.T, target, text string) string {
 	return ""
 }
 
+func TestWrongListOfReplicasInstallsNoVoter(t *testing.T) {
+	for _, list := range []string{`n2,n3\n`, `n2 n3\n`, `n3\302\240\n`, `n\0003\000`} {
+		if out := paste(t, "printf '"+list+"' > replicas", "install_server n3"); strings.Contains(out, "ssh") || !strings.Contains(out, "line 1 of the file replicas") {
+			t.Errorf("%s:\n%s", list, out)
+		}
+	}
+	if out := paste(t, `printf '\357\273\277n2\r\n\r\nn3 # far\r\n' > replicas`, "list_replicas"); out != "n2\nn3\n" {
+		t.Errorf("the replicas are %q", out)
+	}
+}
+
 // Without bracketed paste, the rest of a block waits in the shell's input, where ssh can read it.
 func TestPastedBlocksRunWhole(t *testing.T) {
 	const standIns = `
