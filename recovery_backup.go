@@ -202,7 +202,7 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 	return err
 }
 
-var errUnverified = errors.New("the Raft port carries backups only with a secret or certificates, and without Insecure or AllowPlain " +
+var errUnverified = errors.New("the Raft port carries backups only with TLS, from a secret or certificates, and without Insecure or AllowPlain " +
 	"(over gRPC, with raftgrpc.WithTLSServerIDs): use -tls, or the URL of the service's raftadmin.Handler")
 
 // pulledNode is a node whose backups a client pulls in pieces. Such a backup is delivered only when

@@ -161,7 +161,7 @@ func TestGaugeOfLastBackup(t *testing.T) {
 				if isAborted {
 					w = breakingWriter{httptest.NewRecorder()}
 				}
-				if err := backupcall.Download(t.Context(), backupCaller(trans, "", raft.ServerAddress(s.addresses[0])), w); (err != nil) != isAborted {
+				if err := backupcall.Download(t.Context(), backupCaller(trans, 0, "", raft.ServerAddress(s.addresses[0])), w); (err != nil) != isAborted {
 					t.Errorf("aborted: %t, error: %v", isAborted, err)
 				}
 			}
@@ -207,7 +207,9 @@ func testBackupAndRestore(t *testing.T) {
 	client, err := newHTTPClient(&options{dial: s.network.listen("operator").Dial}, []string{s.web + "/n1/raft/", s.web + "/n2/raft/", s.web + "/n3/raft/"})
 	must(t, err)
 	defer client.close()
-	if url := fmt.Sprint(client.leaderURL()); url != s.web+"/"+leaderOf(t, s.nodes)+"/raft/" {
+	target, err := client.leaderTargetOf(nil)
+	must(t, err)
+	if url := target.first.String(); url != s.web+"/"+leaderOf(t, s.nodes)+"/raft/" {
 		t.Errorf("given all URLs, a restore would use %s, which is not the leader's", url)
 	}
 }
@@ -321,7 +323,7 @@ func expectNoBackups(t *testing.T, opts *options, address string) {
 	must(t, err)
 	defer client.close()
 	for step := backupcall.BeginBackup; step <= backupcall.Cancel; step++ {
-		_, err := backupCaller(client.trans, "", raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
+		_, err := backupCaller(client.trans, 0, "", raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
 		if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "carries backups only with TLS") {
 			t.Errorf("step %d returns %v, want a refusal that asks for TLS", step, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/redact"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
@@ -96,7 +97,7 @@ func TestGuardsOnHosts(t *testing.T) {
 		_, _, _ = halted.Propose(t.Context(), nil)
 	}
 	<-halted.Done()
-	cause := fmt.Sprint(halted.Err())
+	cause := redact.Text(halted.Err())
 	s.await("status @n1", 1, "has failed in 1 group", "The group b has stopped on n3: "+cause, "halted at entry")
 	s.await("status URL/n2", 1, cause)
 	s.await("compare -group b @n1", 1, "n1 and n2 have the same state", "n3 was not compared")

@@ -82,7 +82,7 @@ func TestVariables(t *testing.T) {
 		{missing, "none", "status -tls= @plain", 0, ""},
 		{missing, "none", "status -token-file token @http", 0, ""},
 		{"", "token", "status -token-file= @http", 2, "403"},
-		{cluster, "", "backup -tls= file @tls", 2, "only for clients with a TLS certificate"},
+		{cluster, "", "backup -tls= file @tls", 2, "only for clients with the secret or a certificate"},
 		{cluster, "", "status -tls none.pem,ca.pem @tls", 2, "status: open none.pem"},
 		{"", "token", "status -token-file token @plain", 2, "-token-file is for URLs"},
 
@@ -91,7 +91,7 @@ func TestVariables(t *testing.T) {
 		{missing, "", "drain n1 @tls", 2, "RAFTCTL_TLS: open none.pem"},
 		{missing, "", "recover -yes -newest n3", 2, "RAFTCTL_TLS: open none.pem"},
 		{cluster, "", "recover -yes -newest n3", 2, "come from RAFTCTL_TLS"},
-		{"ops.pem", "", "status @tls", 2, "RAFTCTL_TLS takes two files"},
+		{"ops.pem", "", "status @tls", 2, "RAFTCTL_TLS takes the file of a secret, or two files"},
 		{"expired.pem,ca.pem", "", "status @tls", 2, "RAFTCTL_TLS: the certificate in expired.pem expired"},
 		{cluster, "", "status @plain", 2, "come from RAFTCTL_TLS"},
 		{web, "", "status @tls", 2, "come from RAFTCTL_TLS"},
@@ -103,9 +103,8 @@ func TestVariables(t *testing.T) {
 		{"", "empty", "status @http", 2, "RAFTCTL_TOKEN_FILE: empty must contain one line"},
 		{"", "wrong", "status @http", 2, "the token was that of RAFTCTL_TOKEN_FILE"},
 
-		{"", "", "recover -newest -tls= n3", 0, "raftctl recover -yes -newest n3"},
-		{cluster, "", "recover -newest -tls= n3", 0, "raftctl recover -yes -newest -tls= n3"},
-		{cluster, "", "recover -newest n3", 0, "raftctl recover -yes -newest -tls "},
+		{"", "", "recover -newest -tls= n3", 0, "The recovery would now be refused"},
+		{cluster, "", "recover -newest n3", 0, "come from RAFTCTL_TLS"},
 	} {
 		t.Setenv(tlsVariable, tt.tls)
 		t.Setenv(tokenVariable, tt.token)
