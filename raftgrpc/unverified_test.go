@@ -21,12 +21,10 @@ func advertising(address raft.ServerAddress, options ...grpc.DialOption) *raftgr
 // wrapper hides all but the methods of raft.Transport.
 type wrapper struct{ raft.Transport }
 
-// providing gives one address for every server.
-type providing raft.ServerAddress
+// providing knows the addresses of some servers.
+type providing map[raft.ServerID]raft.ServerAddress
 
-func (p providing) ServerAddr(raft.ServerID) (raft.ServerAddress, error) {
-	return raft.ServerAddress(p), nil
-}
+func (p providing) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) { return p[id], nil }
 
 func TestStartOffLoopbackNeedsAnOption(t *testing.T) {
 	// The server is no member, so it dials nobody.
@@ -53,8 +51,10 @@ func TestStartOffLoopbackNeedsAnOption(t *testing.T) {
 				t.Errorf("the start with %s returns %v", address, err)
 			}
 		}
-		if err := start(advertising(local, raftgrpc.WithServerAddressProvider(providing(address))), local); err == nil {
-			t.Errorf("a server starts although its provider tells its peers %s", address)
+		for _, provider := range []providing{{"n1": address}, {"n2": address}} {
+			if err := start(advertising(local, raftgrpc.WithServerAddressProvider(provider)), local); err == nil {
+				t.Errorf("a server starts although its provider has %v", provider)
+			}
 		}
 		must(t, start(advertising(address, raftgrpc.WithUnverifiedServers()), address))
 		must(t, start(advertising(address, raftgrpc.WithTLSServerIDs(nil)), address))

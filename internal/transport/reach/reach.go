@@ -11,8 +11,8 @@ import (
 	"sync"
 )
 
-// A Check returns an error if a transport must not be used in a cluster with a server at address.
-type Check func(address string) error
+// A Check returns an error if a transport must not be used in a cluster with the server id at address.
+type Check func(id, address string) error
 
 // questions maps the first byte of each open question to the *Check that takes its answer.
 var questions sync.Map
@@ -20,7 +20,7 @@ var questions sync.Map
 // Ask returns the Check of the transport that has the method decodePeer, and has encoded an address.
 // The Check of a transport that does not answer accepts every address.
 func Ask[Address any](decodePeer func([]byte) Address, encoded []byte) Check {
-	check := Check(func(string) error { return nil })
+	check := Check(func(_, _ string) error { return nil })
 	if question := bytes.Clone(encoded); len(question) > 0 {
 		questions.Store(&question[0], &check)
 		defer questions.Delete(&question[0])
