@@ -82,11 +82,15 @@ func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Comm
 	if err != nil {
 		return result, notProposedError{err}
 	}
-	input := deepCopyReflected(cmdType.inputCodec, reflect.ValueOf(command))
+	input := addressableCopy(cmdType.inputCodec, reflect.ValueOf(command))
+	body, err := cmdType.encodeBodyWithin(raft.MaxEntrySize, input)
+	if err != nil {
+		return result, notProposedError{err}
+	}
 	if err := r.prepareToPropose(ctx, cmdType, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
-	callOutcome, err := r.proposeCall(ctx, cmdType.encodeBody(input), env)
+	callOutcome, err := r.proposeCall(ctx, body, env)
 	if err != nil {
 		return result, err
 	}

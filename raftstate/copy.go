@@ -20,9 +20,15 @@ func deepCopy[T any](c *codec, v T) T {
 
 // deepCopyReflected returns an addressable deep copy of v, whose dynamic type is described by c.
 func deepCopyReflected(c *codec, v reflect.Value) reflect.Value {
+	copied := addressableCopy(c, v)
+	c.deepCopyInPlace(copied)
+	return copied
+}
+
+// addressableCopy returns an addressable shallow copy of v, whose dynamic type is described by c.
+func addressableCopy(c *codec, v reflect.Value) reflect.Value {
 	copied := reflect.New(c.typ).Elem()
 	copied.Set(v)
-	c.deepCopyInPlace(copied)
 	return copied
 }
 

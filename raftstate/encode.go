@@ -86,16 +86,20 @@ func (e *encoder) flush() error {
 	return e.err
 }
 
-// beginItem writes the comma before item i of a JSON array or object, after flushing a full buffer.
-// It returns false once a write has failed.
-func (e *encoder) beginItem(i int) bool {
+// makeRoom flushes a full buffer. It returns false once a write has failed.
+func (e *encoder) makeRoom() bool {
 	if e.dst != nil && len(e.buf) >= flushSize {
 		e.err = e.flush()
 	}
+	return e.err == nil
+}
+
+// beginItem writes the comma before item i of a JSON array or object, and then acts as makeRoom.
+func (e *encoder) beginItem(i int) bool {
 	if i > 0 {
 		e.writeByte(',')
 	}
-	return e.err == nil
+	return e.makeRoom()
 }
 
 func (e *encoder) writeByte(b byte) { e.buf = append(e.buf, b) }
@@ -112,7 +116,7 @@ func (e *encoder) writeValue(c *codec, v reflect.Value) {
 	case floatKind:
 		e.buf = appendFloat(e.buf, v.Float())
 	case stringKind:
-		e.buf = appendString(e.buf, v.String())
+		e.writeString(v.String())
 	case timeKind:
 		e.buf = appendTime(e.buf, *asTime(v))
 	case sliceKind, arrayKind:
@@ -124,13 +128,36 @@ func (e *encoder) writeValue(c *codec, v reflect.Value) {
 	}
 }
 
+// pieceSize is how much of a string or of bytes is encoded at a time, so that the buffer stays
+// small. It is a multiple of 3, for which base64 needs no padding.
+const pieceSize = 48 << 10
+
+func (e *encoder) writeString(s string) {
+	e.writeByte('"')
+	for len(s) > 0 && e.makeRoom() {
+		n := min(len(s), pieceSize)
+		for n < min(len(s), pieceSize+utf8.UTFMax) && !utf8.RuneStart(s[n]) {
+			n++ // A piece must not end within a character.
+		}
+		e.buf, s = appendEscaped(e.buf, s[:n]), s[n:]
+	}
+	e.writeByte('"')
+}
+
+func (e *encoder) writeBytes(b []byte) {
+	e.writeByte('"')
+	for len(b) > 0 && e.makeRoom() {
+		n := min(len(b), pieceSize)
+		e.buf, b = base64.StdEncoding.AppendEncode(e.buf, b[:n]), b[n:]
+	}
+	e.writeByte('"')
+}
+
 // writeList writes a slice or an array: bytes as a string of base64, and other elements as a JSON
 // array.
 func (e *encoder) writeList(c *codec, v reflect.Value) {
 	if c.holdsBytes() {
-		e.writeByte('"')
-		e.buf = base64.StdEncoding.AppendEncode(e.buf, v.Bytes())
-		e.writeByte('"')
+		e.writeBytes(v.Bytes())
 		return
 	}
 	e.writeByte('[')
@@ -232,11 +259,13 @@ func appendTime(b []byte, t time.Time) []byte {
 	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
 }
 
-// appendString appends s as a JSON string. It writes a byte that is not part of valid UTF-8 as
-// \udcXX. That is a lone surrogate, which no valid text contains, so different strings stay
-// different.
-func appendString(b []byte, s string) []byte {
-	b = append(b, '"')
+// appendString appends s as a JSON string.
+func appendString(b []byte, s string) []byte { return append(appendEscaped(append(b, '"'), s), '"') }
+
+// appendEscaped appends s as the contents of a JSON string. It writes a byte that is not part of
+// valid UTF-8 as \udcXX. That is a lone surrogate, which no valid text contains, so different
+// strings stay different.
+func appendEscaped(b []byte, s string) []byte {
 	writtenUpTo := 0
 	for i := 0; i < len(s); i++ {
 		c := s[i]
@@ -258,5 +287,5 @@ func appendString(b []byte, s string) []byte {
 			b = append(b, '\\', c)
 		}
 	}
-	return append(append(b, s[writtenUpTo:]...), '"')
+	return append(b, s[writtenUpTo:]...)
 }

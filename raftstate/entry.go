@@ -3,6 +3,8 @@ package raftstate
 import (
 	"reflect"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // This file has the format of log entries, which must never change:
@@ -49,10 +51,43 @@ func entryPrefix(service string) []byte { return append(appendString([]byte{'['}
 // encodeBody returns the body of a command's log entry: the command's name and input as JSON,
 // separated by a comma. input is the command's value, and must be addressable.
 func (t *commandType) encodeBody(input reflect.Value) []byte {
-	e := encoder{buf: appendString(make([]byte, 0, 128), t.name)}
+	e := encoder{buf: make([]byte, 0, typicalBodySize)}
+	e.writeBody(t, input)
+	return e.buf
+}
+
+const typicalBodySize = 128
+
+// encodeBodyWithin is like encodeBody, but fails with raft.ErrEntryTooLarge if the body has more
+// than limit bytes. It measures a large body before it takes the memory for it.
+func (t *commandType) encodeBodyWithin(limit int, input reflect.Value) ([]byte, error) {
+	counter := sizeCounter{limit: limit}
+	e := encoder{buf: make([]byte, 0, typicalBodySize), dst: &counter}
+	e.writeBody(t, input)
+	switch size := counter.size + len(e.buf); {
+	case size > limit:
+		return nil, raft.ErrEntryTooLarge
+	case size > len(e.buf): // A part of the body was only counted.
+		e = encoder{buf: make([]byte, 0, size)}
+		e.writeBody(t, input)
+	}
+	return e.buf, nil
+}
+
+func (e *encoder) writeBody(t *commandType, input reflect.Value) {
+	e.writeString(t.name)
 	e.writeByte(',')
 	e.writeValue(t.inputCodec, input)
-	return e.buf
+}
+
+// A sizeCounter counts the bytes that are written to it, and fails beyond its limit.
+type sizeCounter struct{ size, limit int }
+
+func (c *sizeCounter) Write(p []byte) (int, error) {
+	if c.size += len(p); c.size > c.limit {
+		return len(p), raft.ErrEntryTooLarge
+	}
+	return len(p), nil
 }
 
 // encodeEntry returns the data of a log entry, ["service","command",input,envelope]. body is the
