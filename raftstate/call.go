@@ -44,22 +44,33 @@ func Call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R]) (
 	return callWithEnvelope(ctx, r, command, envelope{})
 }
 
-// maxKeySize limits the key of CallOnce, which usually comes from a client.
-const maxKeySize = 1024
+const (
+	// maxKeySize limits the key of CallOnce, which usually comes from a client.
+	maxKeySize = 1024
+
+	// A repetition must reach the log while its key is held. So CallOnce has a time limit, and a key
+	// outlasts its keep by that time, and by as much again for a request that a link has held.
+	longestCallOnce = 5 * time.Minute
+	keyMargin       = 2 * longestCallOnce
+)
 
 // CallOnce is like [Call], for a request that the service's own client may repeat, on any server.
 // The client chooses a unique key of 1 to 1,024 bytes. For the time keep after the first call with
 // that key, an equal command gets the first call's result or rejection, and is not applied again. A
 // different command is rejected with [ErrKeyReused]. A key of another length is rejected too.
 //
-// keep must exceed the time for which clients retry plus the longest that a call may wait, as on a
-// server that is cut off. A repetition that waits beyond it is applied again.
+// keep need only cover the time for which clients retry. So that a repetition cannot outwait its
+// key, as on a server that is cut off, CallOnce gives up after five minutes with
+// [context.DeadlineExceeded], and the key is held ten minutes longer than keep.
 //
 // If the command itself was rejected, a client needs a new key to try again. After ErrKeyReused the
 // first command may have taken effect, so a new key can apply a request twice. To replace a command
 // while its keys are in use, follow "Replace a command" in docs/guides/raftstate-upgrades.md.
 //
-// The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
+// The key and the outcome take memory until a timer removes them. A server that has the key from a
+// snapshot or a replay holds it for its whole time again, but at most 15 hours past its end by the
+// wall clocks. So do not rely on a key to be free at a certain time.
+//
 // The restore of a backup forgets later keys, along with the effects of their commands. An error
 // that matches [raft.ErrNoEffect] says nothing about other calls with the key.
 func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep time.Duration, command Command[S, R]) (result R, err error) {
@@ -71,7 +82,9 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	case durations.LacksUnit(keep) && !r.hasWarnedOfKeep.Swap(true):
 		durations.WarnOfUnit(r.fsm.logger, "the argument keep of CallOnce", keep, keep)
 	}
-	return callWithEnvelope(ctx, r, command, envelope{Key: key, Keep: keep})
+	ctx, cancel := context.WithTimeout(ctx, longestCallOnce)
+	defer cancel()
+	return callWithEnvelope(ctx, r, command, envelope{Key: key, Keep: min(keep, maxTimerDelay) + keyMargin})
 }
 
 // callWithEnvelope implements Call and CallOnce. It checks that a command is safe to propose,

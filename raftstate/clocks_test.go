@@ -150,6 +150,8 @@ func (c *clockLab) checkEntry(index uint64, now stamp, name string, pending Map[
 		fail("twice")
 	case took < t.Delay && leader.hasSeen(set.at):
 		fail("early, although the leader has seen its entry arrive")
+	case took < t.Delay && strings.HasPrefix(name, keyExpiryPrefix) && (leader.skew-set.server.skew) < maxClockError:
+		fail("early, although it ends a key")
 	case took < t.Delay && isBeforeDeadline:
 		fail("early, also by the wall clocks")
 	case min(took, now.at.Sub(leader.restored)) < min(t.Delay, time.Minute):
@@ -178,7 +180,11 @@ func (c *clockLab) checkPending(server int) {
 	for name, t := range c.at(server).fsm.published.Load().Timers.tree.All {
 		set := c.committed[t.Set]
 		late := time.Since(set.at) - t.Delay
-		if !leader.hasSeen(set.at) { // The server may have seen the entry all the same.
+		switch {
+		case leader.hasSeen(set.at):
+		case strings.HasPrefix(name, keyExpiryPrefix):
+			late = min(late, caughtUpFor-t.Delay)
+		default: // The server may have seen the entry all the same.
 			byWallClocks := time.Since(t.wallClockDeadline()) + leader.skew
 			late = min(caughtUpFor-time.Minute, max(caughtUpFor-t.Delay, min(late, byWallClocks)))
 		}
@@ -199,7 +205,8 @@ func (c *clockLab) work(server int, d time.Duration) {
 		if r.fsm.published.Load().Version > 0 && c.rng.IntN(2) == 0 {
 			command.Add, command.Note = add{}, note{"timer"}
 		}
-		_, err := CallOnce(c.context(), r, command.Name, delay(), command)
+		// Without the margin of CallOnce, keys end while the history lasts.
+		_, err := callWithEnvelope(c.context(), r, command, envelope{Key: command.Name, Keep: delay()})
 		must(c.t, err)
 	}
 }

@@ -1,9 +1,11 @@
 package raftstate
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -200,9 +202,31 @@ func TestKeys(t *testing.T) {
 			matches(t, err, []error{ErrKeyReused, ErrRejected, raft.ErrNoEffect})
 			time.Sleep(21 * time.Second)
 		}
-		n, err := once(0, time.Minute, add{2}) // Only the first call's time has counted.
+		time.Sleep(keyMargin)
+		n, err := once(0, math.MaxInt64, add{2}) // Only the first call's time has counted.
+		same(t, []any{n, err}, []any{int64(3), nil})
+		time.Sleep(keyMargin + time.Minute)
+		n, err = once(0, time.Minute, add{2}) // The longest time has not overflowed.
 		same(t, []any{n, err}, []any{int64(3), nil})
 	})
+}
+
+// A client repeats a call, just within the time of its key, on a server that is cut off.
+func TestRepetitionCannotOutwaitItsKey(t *testing.T) {
+	for outage, want := range map[time.Duration]error{4 * time.Minute: nil, 20 * time.Minute: context.DeadlineExceeded} {
+		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+			leader := c.leader(0)
+			_, err := CallOnce(t.Context(), c.at(leader), "key", time.Minute, add{1})
+			must(t, err)
+			time.Sleep(59 * time.Second)
+			c.network.Isolate(c.address(leader + 1))
+			defer time.AfterFunc(outage, c.network.Heal).Stop()
+			if _, err = CallOnce(t.Context(), c.at(leader+1), "key", time.Minute, add{1}); !errors.Is(err, want) {
+				t.Errorf("after an outage of %v: got %v, want %v", outage, err, want)
+			}
+			same(t, c.read(leader).N, int64(1))
+		})
+	}
 }
 
 // A model checks the responses of the sessions. It records every call for ever.

@@ -24,6 +24,10 @@ const (
 	// again.
 	maxClockSkew = 5 * time.Second
 
+	// maxClockError is how wrong a wall clock may be without ending a key of CallOnce early. It covers
+	// a clock in any time zone.
+	maxClockError = 15 * time.Hour
+
 	// maxArrivalJitter is how long a long timer waits for one that has an earlier deadline, but
 	// whose entry was slower to arrive.
 	maxArrivalJitter = time.Second
@@ -126,6 +130,10 @@ func (st *scheduledTimer) computeDueAt(wallClockAtZero time.Time) {
 	// The timer was due already, and the leader has postponed it because its command cannot run
 	// yet. Its dueAt stays.
 	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
+	// A key that ends early lets a command run twice, and one that ends late only takes memory. So a
+	// key of unknown age is held for its whole time again, up to a limit that restarts cannot move.
+	case st.queue == keyExpiryQueue && deadline < st.delayEndsBy:
+		st.dueAt = max(st.notBefore, min(st.delayEndsBy, deadline+maxClockError))
 	// The whole delay has certainly passed at delayEndsBy. A much later deadline means that this
 	// server's wall clock is behind that of the leader which set the timer, so it is ignored.
 	case deadline > st.delayEndsBy+maxClockSkew:

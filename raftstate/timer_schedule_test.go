@@ -29,14 +29,38 @@ func TestWrongClock(t *testing.T) {
 		"a seen timer that is applied late":   {arrival{isRecorded: true, arrivedBy: -time.Hour}, decade, 2 * time.Hour, time.Hour},
 		"the longest delay does not overflow": {seen, 0, math.MaxInt64, maxTimerDelay},
 	} {
-		for _, prefix := range []string{userTimerPrefix, keyExpiryPrefix} {
-			r := clockReading{wallClockAtZero: time.Unix(1e9, 0)}
-			a := newScheduledTimer(prefix, newTimer(1, r.wallClockAtZero.Add(-c.age), c.delay, nil), 0, c.entry)
-			if a.computeDueAt(r.wallClockAtZero); a.earliestFireTime(r) != c.want {
-				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.earliestFireTime(r), c.want)
-			}
+		if got := waitOf(userTimerPrefix, c.entry, c.age, c.delay); got != c.want {
+			t.Errorf("%s: the wait is %v, want %v", name, got, c.want)
 		}
 	}
+}
+
+func TestKeyOfUnknownAgeIsHeldAgain(t *testing.T) {
+	seen := arrival{isRecorded: true}
+	for name, c := range map[string]struct {
+		entry            arrival
+		age, delay, want time.Duration // The age of the entry is by the wall clocks.
+	}{
+		"half over":               {arrival{}, time.Hour, 2 * time.Hour, 2 * time.Hour},
+		"from another time zone":  {arrival{}, 14 * time.Hour, time.Hour, time.Hour},
+		"from the future":         {arrival{}, -1000 * time.Hour, time.Hour, time.Hour},
+		"after some restarts":     {arrival{}, 30 * time.Hour, 24 * time.Hour, 9 * time.Hour},
+		"after many restarts":     {arrival{}, 1000 * time.Hour, 24 * time.Hour, time.Minute},
+		"seen, from a slow clock": {seen, 1000 * time.Hour, time.Hour, time.Hour},
+		"with the longest delay":  {arrival{}, time.Hour, math.MaxInt64, maxTimerDelay},
+	} {
+		if got := waitOf(keyExpiryPrefix, c.entry, c.age, c.delay); got != c.want {
+			t.Errorf("%s: the wait is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// waitOf returns how long a server waits for a timer that it has just learned of.
+func waitOf(name string, entry arrival, age, delay time.Duration) time.Duration {
+	r := clockReading{wallClockAtZero: time.Unix(1e9, 0)}
+	a := newScheduledTimer(name, newTimer(1, r.wallClockAtZero.Add(-age), delay, nil), 0, entry)
+	a.computeDueAt(r.wallClockAtZero)
+	return a.earliestFireTime(r)
 }
 
 // A server starts with a wrong clock, which is then corrected.

@@ -26,7 +26,7 @@ func TestTimerNames(t *testing.T) {
 		mustCall(c, 0, cancel{"cancelled"})
 		mustCall(c, 0, plan{Name: "overdue", Delay: -time.Hour, Add: add{10000}})
 		mustCall(c, 0, plan{Name: "never", Delay: math.MaxInt64, Add: add{100000}})
-		time.Sleep(time.Minute)
+		time.Sleep(keyMargin + time.Minute)
 		same(t, c.read(0).N, int64(10106))
 		img := c.at(0).fsm.published.Load()
 		same(t, []int{img.Keys.Len(), img.Timers.Len()}, []int{0, 1})
@@ -157,13 +157,18 @@ func callMany(c *cluster[bank], n int, call func(name string) error) {
 	calls.Wait()
 }
 
+// callWithBriefKey is like CallOnce, but holds the key for no longer than keep.
+func callWithBriefKey(r *Replica[bank], key string, keep time.Duration) error {
+	_, err := callWithEnvelope(context.Background(), r, add{}, envelope{Key: key, Keep: keep})
+	return err
+}
+
 func TestBacklogsHoldUpNoTimer(t *testing.T) {
 	need.Slow(t)
 	const delay = 990 * time.Millisecond
 	for name, set := range map[string]func(*Replica[bank], string) error{
 		"keys": func(r *Replica[bank], name string) error {
-			_, err := CallOnce(context.Background(), r, name, delay, add{})
-			return err
+			return callWithBriefKey(r, name, delay)
 		},
 		"panics": func(r *Replica[bank], name string) error {
 			command := plan{Name: name, Delay: delay, Divide: true}
@@ -192,7 +197,7 @@ func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
 		c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)
 		callMany(c, 512, func(client string) (err error) {
 			for i := 0; i < 20 && err == nil; i++ {
-				_, err = CallOnce(t.Context(), r, fmt.Sprint(client, "/", i), time.Millisecond, add{1})
+				err = callWithBriefKey(r, fmt.Sprint(client, "/", i), time.Millisecond)
 			}
 			return err
 		})

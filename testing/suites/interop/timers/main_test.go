@@ -92,7 +92,7 @@ func (c *cluster) raftctl(args ...string) {
 func (c *cluster) setShortKey(s *upgrade.Server) string {
 	c.shortKeys++
 	key := fmt.Sprint("short", c.shortKeys)
-	c.await(func() error { _, err := scheduleOn(s, key, delay); return err })
+	c.await(func() error { return s.Call("/short/"+key, new(any)) })
 	return key
 }
 
