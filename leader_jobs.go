@@ -16,6 +16,9 @@ import (
 // not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that returns
 // by itself is not called again before the next leadership or restore.
 //
+// A leader that learns that its state has diverged ends the context too, and calls job again only
+// once a comparison agrees; see [ComparableFSM].
+//
 // Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
 // restore, and meet another state than the job has seen. A job that restores ends its own context.
 //
@@ -45,10 +48,16 @@ func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, to
 	return ctx.Err()
 }
 
-// allowJobs begins a period for the jobs of RunAsLeader, which ends with the leadership or before
-// the next restore of a user's snapshot. Its token is the end of the log. That entry is of this
-// term, and a job waits until it is applied, which proves that it is committed. The node must lead.
-func (n *node) allowJobs() { n.jobPeriods.Begin(n.log.last.index) }
+// updateJobs begins or ends the period in which the jobs of RunAsLeader run. A period's token is the
+// end of the log at its beginning. That entry is of this term, and a job waits until it is applied,
+// which proves that it is committed.
+func (n *node) updateJobs() {
+	if n.leadership == nil || n.isRestoringUserSnapshot || n.isDiverged() {
+		n.jobPeriods.End()
+	} else {
+		n.jobPeriods.Begin(n.log.last.index)
+	}
+}
 
 // recordJobs stores that the service has jobs, if no command protects the log. A leader's request
 // may arrive after the next start before the service has called RunAsLeader.

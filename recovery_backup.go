@@ -24,8 +24,8 @@ import (
 // acknowledged before the call. Backup works on any server: it takes a snapshot there, and blocks
 // until the archive is written, logging its progress. After an error, including the end of ctx,
 // discard the output. The archive records the cluster's ID and required version, the group and the
-// time, which raftctl inspect shows. Backup fails on a server whose state has diverged; see
-// [ComparableFSM]. Up to eight cores compress the archive. With a SnapshotStore of your own,
+// time, which raftctl inspect shows. Backup fails with [ErrDiverged] on a server whose state has
+// diverged. Up to eight cores compress the archive. With a SnapshotStore of your own,
 // Shutdown ends a running backup.
 func (r *Raft) Backup(ctx context.Context, w io.Writer) error {
 	err := r.writeBackup(ctx, w)
@@ -48,7 +48,7 @@ func (r *Raft) writeBackup(ctx context.Context, w io.Writer) error {
 	if own.Cluster != 0 {
 		origin.Cluster = own.Cluster.String()
 	}
-	source := snapio.NewCounter(snapio.WithContext(ctx, state))
+	source := snapio.NewCounter(snapio.WithContext(ctx, trustedState{state, r.shared}))
 	defer snapio.LogProgress(r.logger, "backup progress", source, meta.Size)()
 	text, err := json.Marshal(struct {
 		*SnapshotMeta
@@ -70,9 +70,6 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil {
 			return nil, nil, err
-		}
-		if r.isDiverged() {
-			return nil, nil, withoutEffect(fmt.Errorf("%w: take the backup on another server", errDiverged))
 		}
 		meta, state, err := r.openTracked(func() (*SnapshotMeta, io.ReadCloser, error) { return r.takeAndOpenSnapshot(ctx) })
 		// Some snapshot stores return the FSM's live state, which may be uncommitted.

@@ -3,11 +3,14 @@ package raftstate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
+
+	"github.com/hashicorp/raft"
 )
 
 // Local returns a private copy of the state that this server has. It never blocks, and also works
-// without a majority, after a halt and after a shutdown.
+// without a majority, after a halt or a shutdown, and on a server whose state has diverged.
 //
 // The state may be stale, and after a start it may be empty until a leader is known. It is never
 // that of a restore which is not committed: Local then returns the state from before the restore.
@@ -60,7 +63,8 @@ func (v *view[S]) committedState() *S {
 func (r *Replica[S]) awaitRestoreCommit(ctx context.Context, restore *restoreStatus[S]) {
 	// WaitApplied blocks, whatever the index, while the FSM may hold an uncommitted state.
 	const anyIndex = 1
-	if r.Node.WaitApplied(ctx, anyIndex) == nil && r.fsm.published.Load().lastRestore == restore {
+	err := r.Node.WaitApplied(ctx, anyIndex)
+	if (err == nil || errors.Is(err, raft.ErrDiverged)) && r.fsm.published.Load().lastRestore == restore {
 		restore.markCommitted()
 	}
 }

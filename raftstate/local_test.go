@@ -3,6 +3,8 @@ package raftstate
 import (
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 func TestLocalWorksWithoutAMajority(t *testing.T) {
@@ -63,5 +65,38 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		c.network.Heal()
 		c.read(leader)
 		same(t, c.at(leader).Local().N, int64(3))
+	})
+}
+
+// diverge changes the state of server i behind the log's back, and has a comparison find that.
+func diverge(c *cluster[bank], i int) {
+	c.read(i)
+	wrong := *c.at(i).fsm.published.Load()
+	wrong.State.N = 666
+	c.at(i).fsm.published.Store(&wrong)
+	_, err := c.at(i).Node.CompareStates(c.context())
+	must(c.t, err)
+}
+
+func TestDivergedServerAnswersOnlyLocal(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		wrong := c.leader(0) + 1
+		mustCall(c, wrong, add{1})
+		diverge(c, wrong)
+		r := c.at(wrong)
+		_, errOfRead := r.Read(c.context())
+		_, errOfWait := r.Wait(c.context(), func(bank) bool { return true })
+		_, errOfCall := Call(c.context(), r, add{1})
+		_, errOfCallOnce := CallOnce(c.context(), r, "key", time.Hour, add{1})
+		for _, err := range []error{errOfRead, errOfWait, errOfCall, errOfCallOnce} {
+			matches(t, err, []error{raft.ErrDiverged, raft.ErrNoEffect})
+		}
+		same(t, []int64{r.Local().N, c.read(wrong + 1).N}, []int64{666, 1})
+
+		// Local shows a restored state before a comparison has judged it, and Read waits for that.
+		must(t, c.restore(c.leader(wrong+1), snapshotWith(2)))
+		time.Sleep(500 * time.Millisecond)
+		same(t, []any{r.Node.Status().Diverged, r.Local().N}, []any{true, int64(2)})
+		same(t, c.read(wrong).N, int64(2))
 	})
 }

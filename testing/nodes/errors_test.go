@@ -34,6 +34,7 @@ var libraryErrors = map[string]error{
 	"ErrCantBootstrap":                   raft.ErrCantBootstrap,
 	"ErrEnqueueTimeout":                  raft.ErrEnqueueTimeout,
 	"ErrDiskFull":                        raft.ErrDiskFull,
+	"ErrDiverged":                        raft.ErrDiverged,
 	"ErrEntryTooLarge":                   raft.ErrEntryTooLarge,
 	"ErrIncompatibleLogStore":            raft.ErrIncompatibleLogStore,
 	"ErrLeader":                          raft.ErrLeader,

@@ -19,10 +19,13 @@ type run struct {
 	cancel context.CancelFunc
 }
 
-// Begin begins a period with the given token. The previous one must have ended.
+// Begin begins a period with the given token, unless there is one already.
 func (p *Periods) Begin(token uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.token != 0 {
+		return
+	}
 	p.token = token
 	for r := range p.runs {
 		r.token <- token
