@@ -56,6 +56,9 @@ func TestDeletePrefixPassesTheGate(t *testing.T) {
 		c, err := n1.node.CompareStates(t.Context())
 		return err == nil && slices.Equal(c.Diverged, []raft.ServerID{"n3"})
 	})
+	n3.must(503, "GET", "/kv/b/1", "")
+	n3.must(200, "GET", "/kv/b/1?consistency=stale", "")
+	n3.must(200, "GET", "/hash?at_least=1", "")
 }
 
 func TestNewerCommandHaltsTheNode(t *testing.T) {
