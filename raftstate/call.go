@@ -49,7 +49,7 @@ const (
 	maxKeySize = 1024
 
 	// A repetition must reach the log while its key is held. So CallOnce has a time limit, and a key
-	// outlasts its keep by that time, and by as much again for a request that a link has held.
+	// outlasts its keep by that time, and by as much again for a request that is still on its way.
 	longestCallOnce = 5 * time.Minute
 	keyMargin       = 2 * longestCallOnce
 )

@@ -3,10 +3,13 @@ package nodes
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests Propose and ReadIndex, which work on every server and not only on the
@@ -191,4 +194,40 @@ func TestNodeAsksToBeAdded(t *testing.T) {
 		}
 		c.expect("a", "b")
 	})
+}
+
+// Two commands share a batch that does not reach the leader, and the caller of one gives up. The
+// other caller outlasts a short outage, but must not carry the abandoned command through a long one.
+func TestAbandonedCommandIsNotResentForEver(t *testing.T) {
+	for outage, isApplied := range map[time.Duration]bool{3 * time.Minute: true, 5 * time.Minute: false} {
+		bubble(t, options{}, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			c.settle()
+			c.net.Intercept(func(m rafttest.Message) error {
+				if r, ok := m.Request.(*raft.ForwardRequest); ok && r.Kind == raft.ForwardCommands {
+					return errors.New("lost")
+				}
+				return nil
+			})
+			propose := func(command string, patience time.Duration) error {
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				_, _, err := followers[0].Propose(ctx, []byte(command))
+				return err
+			}
+			go propose("holds up the others", time.Second)
+			synctest.Wait()
+			go propose("abandoned", time.Minute)
+			synctest.Wait()
+			defer time.AfterFunc(outage, func() { c.net.Intercept(nil) }).Stop()
+			err := propose("patient", time.Hour)
+			if (err == nil) != isApplied || errors.Is(err, raft.ErrNoEffect) {
+				t.Errorf("after an outage of %v, Propose returns %v", outage, err)
+			}
+			time.Sleep(outage)
+			if got := lead.fsm.list(); slices.Contains(got, "abandoned") != isApplied {
+				t.Errorf("after an outage of %v, the leader has applied %v", outage, got)
+			}
+		})
+	}
 }
