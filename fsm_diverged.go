@@ -59,13 +59,19 @@ func (s *shared) checkState(ctx context.Context) error {
 		case <-*verdict:
 		case <-ctx.Done():
 		case <-s.stopping:
-			return withoutEffect(ErrRaftShutdown)
 		}
 	}
-	if !s.distrustsState() {
+	// A caller may repeat its calls until it learns of a removal or a shutdown.
+	switch {
+	case !s.distrustsState():
 		return nil
+	case s.status().removed:
+		return fmt.Errorf("%w; also, %w", errNotMemberHere, ErrDiverged)
+	case s.isStopping():
+		return withoutEffect(fmt.Errorf("%w; also, %w", ErrRaftShutdown, ErrDiverged))
+	default:
+		return errRefusedAsDiverged
 	}
-	return errRefusedAsDiverged
 }
 
 // askForComparison gives a refusing server another chance, at most once in an interval. Its

@@ -167,6 +167,29 @@ func TestFirstCallAfterAStartAwaitsTheVerdict(t *testing.T) {
 	})
 }
 
+func TestDivergedServerTellsOfItsRemovalAndShutdown(t *testing.T) {
+	for _, want := range []error{raft.ErrRemoved, raft.ErrRaftShutdown} {
+		comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
+			lead, followers := c.split()
+			wrong := followers[0]
+			wrong.diverge(settings[wrong])
+			if want == raft.ErrRemoved {
+				lead.RemoveServer(wrong.id, 0, 0)
+			} else {
+				wrong.Shutdown()
+			}
+			time.Sleep(time.Minute)
+			errs := map[string]error{"ReadIndex": wrong.errOfRead(), "Propose": wrong.errOfPropose()}
+			wantDiverged(t, true, errs)
+			for call, err := range errs {
+				if !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", call, err, want)
+				}
+			}
+		})
+	}
+}
+
 // An idle cluster would never compare again, and so never clear a server whose digest was wrong once.
 func TestRefusedCallAsksForAComparison(t *testing.T) {
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
