@@ -159,6 +159,9 @@ func TestFirstCallAfterAStartAwaitsTheVerdict(t *testing.T) {
 		c.isolate(wrong)
 		wantRefusalWithin(time.Minute)
 		c.heal()
+		c.isolate(followers[1]) // the other two differ, and neither has a majority
+		wantRefusalWithin(20 * time.Second)
+		c.heal()
 		settings[wrong].isWrong.Store(false)
 		wrong.restart()
 		if err := wrong.errOfRead(); err != nil {
