@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file keeps a diverged server from answering from its FSM (R41). A call is checked before it
@@ -53,13 +55,7 @@ func (s *shared) checkState(ctx context.Context) error {
 	}
 	s.askForComparison()
 	if verdict := s.comparisons.awaitedVerdict.Load(); verdict != nil && s.compareInterval(s.config.Load()) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, verdictPatience)
-		defer cancel()
-		select {
-		case <-*verdict:
-		case <-ctx.Done():
-		case <-s.stopping:
-		}
+		s.awaitVerdict(ctx, *verdict)
 	}
 	// A caller may repeat its calls until it learns of a removal or a shutdown.
 	switch {
@@ -71,6 +67,25 @@ func (s *shared) checkState(ctx context.Context) error {
 		return withoutEffect(fmt.Errorf("%w; also, %w", ErrRaftShutdown, ErrDiverged))
 	default:
 		return errRefusedAsDiverged
+	}
+}
+
+// awaitVerdict blocks until verdict is closed, or verdictPatience has passed. The time of a replay
+// does not count, because no comparison can include the server before its end.
+func (s *shared) awaitVerdict(ctx context.Context, verdict <-chan struct{}) {
+	for left := verdictPatience; left > 0 && !s.status().removed; {
+		select {
+		case <-time.After(time.Second):
+		case <-verdict:
+			return
+		case <-ctx.Done():
+			return
+		case <-s.stopping:
+			return
+		}
+		if !s.status().conditions.flags().Has(health.Replaying) {
+			left -= time.Second
+		}
 	}
 }
 

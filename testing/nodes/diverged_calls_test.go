@@ -193,6 +193,21 @@ func TestDivergedServerTellsOfItsRemovalAndShutdown(t *testing.T) {
 	}
 }
 
+func TestFirstCallAwaitsALongReplay(t *testing.T) {
+	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
+		lead, followers := c.split()
+		wrong := followers[0]
+		lead.fill(90)
+		wrong.diverge(settings[wrong])
+		settings[wrong].isWrong.Store(false)
+		wrong.user = func(j *journal) raft.FSM { j.applyTime = time.Second; return comparableJournal{j, settings[wrong]} }
+		wrong.restart()
+		if err := wrong.errOfRead(); err != nil {
+			t.Errorf("after the repair: %v", err)
+		}
+	})
+}
+
 // An idle cluster would never compare again, and so never clear a server whose digest was wrong once.
 func TestRefusedCallAsksForAComparison(t *testing.T) {
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
