@@ -234,3 +234,21 @@ func (c *cluster) dropHandOvers() {
 		return nil
 	})
 }
+
+// A service that exits on ErrDiverged is restarted again and again until it is repaired.
+func TestFirstCallAfterManyStartsGetsItsVerdict(t *testing.T) {
+	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
+		_, followers := c.split()
+		wrong := followers[0]
+		wrong.diverge(settings[wrong])
+		for range 9 {
+			wrong.restart()
+			wantDiverged(t, true, map[string]error{"ReadIndex": wrong.errOfRead()})
+		}
+		settings[wrong].isWrong.Store(false)
+		wrong.restart()
+		if err := wrong.errOfRead(); err != nil {
+			t.Errorf("after the repair: %v", err)
+		}
+	})
+}
