@@ -105,6 +105,36 @@ func TestCommandsReachNoOtherCluster(t *testing.T) {
 	})
 }
 
+func TestDemoteStaysWithTheClusterOfItsFirstStatus(t *testing.T) {
+	inURLSite(t, func(s *urlSite) {
+		var hasTransferred atomic.Bool
+		balancer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if hasTransferred.Swap(hasTransferred.Load() || r.Method == http.MethodPost) {
+				s.handler("x").ServeHTTP(w, r)
+			} else {
+				s.handler("n2").ServeHTTP(w, r)
+			}
+		})
+		s.expect(2, "two clusters", "demote", "n1", s.url(balancer, balancer))
+	})
+}
+
+// A new cluster may get its ID between the status and the command.
+func TestStatusWithoutAnIDStopsOnlyBackupsAndRestores(t *testing.T) {
+	inURLSite(t, func(s *urlSite) {
+		early := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			answer := httptest.NewRecorder()
+			s.handler("n2").ServeHTTP(answer, r)
+			fmt.Fprint(w, strings.ReplaceAll(answer.Body.String(), s.nodes["n2"].Status().Cluster.String(), "0"))
+		})
+		file, url := filepath.Join(s.dir, "backup"), s.url(early, s.handler("n2"))
+		s.expect(0, "whole backup", "backup", file, s.urlOf("n1"))
+		s.expect(2, "has just been founded", "backup", file, url)
+		s.expect(2, "has just been founded", "restore", "-yes", file, url)
+		s.expect(0, "", "transfer", url)
+	})
+}
+
 func TestNextURLIsTriedOnlyAfterACertainRefusal(t *testing.T) {
 	inURLSite(t, func(s *urlSite) {
 		// The first request is refused, whichever server gets it.
