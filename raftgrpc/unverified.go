@@ -1,10 +1,13 @@
 package raftgrpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
+	"path"
 	"strings"
 
 	"github.com/hashicorp/raft"
@@ -50,8 +53,11 @@ func isOnThisMachine(address raft.ServerAddress) bool {
 }
 
 func splitTarget(address raft.ServerAddress) (scheme, endpoint string) {
-	scheme, rest, _ := strings.Cut(targetOf(address), ":")
-	return scheme, rest[strings.LastIndex(rest, "/")+1:]
+	target, err := url.Parse(targetOf(address))
+	if err != nil {
+		return "", ""
+	}
+	return target.Scheme, path.Base(cmp.Or(target.Opaque, target.Path))
 }
 
 // admitConfined refuses a caller from the network if the cluster is on this machine, since the gRPC
