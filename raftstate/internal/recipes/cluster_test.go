@@ -94,6 +94,9 @@ var errPassed = errors.New("the story has passed")
 
 // must fails the story and ends the calling goroutine, unless err is nil.
 func (c *cluster) must(err error) {
+	if errors.Is(err, raft.ErrDiverged) { // the servers have compared their states by themselves
+		err = fmt.Errorf("the states differ: %w", err)
+	}
 	if err != nil {
 		c.fail(err)
 		runtime.Goexit()
