@@ -569,7 +569,7 @@ func TestFSMWithoutAWayBack(t *testing.T) {
 	for _, line := range []string{"heal", "wait 1s n1", "crash n1", "wait 5s n3"} {
 		s.do(strings.Fields(line))
 	}
-	if got := n3.raft.describe(s.now).StoreError; !strings.Contains(got, "restart this server") || !strings.Contains(got, "flaky") {
+	if got := n3.raft.describe(s.now).StoreError; !strings.Contains(got, "restart this server") || strings.Contains(got, "flaky") {
 		t.Errorf("the status says %q", got)
 	}
 }

@@ -179,7 +179,7 @@ func TestChecksFindPlantedFaults(t *testing.T) {
 		want    string
 	}{
 		{caseOf(health.NoMajority), "advice", func(v *healthlab.Verdict) { v.Health = raftadmin.Degraded }, "no write was acknowledged"},
-		{caseOf(health.Diverged), "advice", func(v *healthlab.Verdict) { v.Health = raftadmin.Well }, "has the state"},
+		{caseOf(health.StatesDiffer), "advice", func(v *healthlab.Verdict) { v.Health = raftadmin.Well }, "has the state"},
 		{caseOf(health.Down), "restart", func(v *healthlab.Verdict) { v.Restart = map[string]bool{"n1": true, "n2": true, "n3": true} }, "writes stopped without"},
 		{caseOf(health.Down), "advice", func(v *healthlab.Verdict) { clear(v.Restart) }, "may still not be restarted"},
 		{useless, "advice", nil, "does not get well"},

@@ -160,8 +160,9 @@ func TestNodeInstallRefusalIsKnown(t *testing.T) {
 				"Snapshot there":   fmt.Sprint(late.Snapshot().Error()),
 				"AddServer's call": (<-added).Error(),
 			} {
-				if !strings.Contains(text, errRestore.Error()) {
-					t.Errorf("cut off %t: %s says %q, want the FSM's error", cuts, what, text)
+				// Only a local caller gets the FSM's words, which may quote data.
+				if !strings.Contains(text, "failed to restore snapshot") || strings.Contains(text, errRestore.Error()) != (what == "Snapshot there") {
+					t.Errorf("cut off %t: %s says %q", cuts, what, text)
 				}
 			}
 			late.fsm.failing.Store(false)
