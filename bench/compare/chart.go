@@ -6,6 +6,8 @@ import (
 	"html"
 	"os"
 	"strings"
+
+	"github.com/hashicorp/raft/bench/compare/load"
 )
 
 // This file draws the results of one table as a bar chart in SVG.
@@ -70,7 +72,7 @@ func chart(cases []testCase, res *results, m metric) string {
 					colour = "#0969da"
 				}
 				fmt.Fprintf(&b, "<rect x='%d' y='%d' width='%d' height='18' fill='%s'/>\n", x, y, width, colour)
-				text(x+width+5, y+14, "normal", figure(value, 3))
+				text(x+width+5, y+14, "normal", load.Figure(value, 3))
 			}
 		}
 	}

@@ -98,7 +98,7 @@ func (r record) String() string {
 	}
 	for _, m := range mainMetrics {
 		if value, ok := r.Metrics[m.key]; ok {
-			return fmt.Sprintf("%s: %s %s", command, figure(value, 3), m.heading)
+			return fmt.Sprintf("%s: %s %s", command, load.Figure(value, 3), m.heading)
 		}
 	}
 	return command

@@ -2,9 +2,7 @@ package main
 
 import (
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -60,24 +58,4 @@ func (t table) String() string {
 		b.WriteString("|\n")
 	}
 	return b.String()
-}
-
-// figure formats v, rounded to the given number of significant digits. v must not be negative.
-func figure(v float64, digits int) string {
-	if v == 0 {
-		return "0"
-	}
-	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', digits-1, 64), 64)
-	if decimals := digits - 1 - int(math.Floor(math.Log10(v)+1e-9)); decimals > 0 {
-		return strconv.FormatFloat(v, 'f', decimals, 64)
-	}
-	return withCommas(strconv.FormatFloat(v, 'f', 0, 64))
-}
-
-// withCommas separates the thousands of a whole number.
-func withCommas(digits string) string {
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
 }

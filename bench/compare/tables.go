@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/hashicorp/raft/bench/compare/load"
 )
 
 // A metric pairs a key of [load.Metrics] with its heading in tables.
@@ -92,7 +94,7 @@ func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 		fmt.Fprintf(&b, "\n### %s\n", cases[0].table)
 		if w := cases[0].load; w.isSizes() {
 			fmt.Fprintf(&b, "\nThe speedup is %d: %s writes of %s bytes arrive each second, and SnapshotInterval is divided by %[1]d. "+
-				"The snapshots decide how long a run takes.\n", w.speedup, withCommas(strconv.Itoa(w.rate*w.speedup)), withCommas(strconv.Itoa(w.size)))
+				"The snapshots decide how long a run takes.\n", w.speedup, load.WithCommas(strconv.Itoa(w.rate*w.speedup)), load.WithCommas(strconv.Itoa(w.size)))
 		}
 		main, ok := mainMetric(cases, res)
 		if ok {
@@ -162,7 +164,7 @@ func resultTable(cases []testCase, res *results, m metric) table {
 		row := make([]string, len(cases))
 		for i, c := range cases {
 			if value, ratio, ok := scaledResult(c, e, res, m); ok {
-				row[i] = fmt.Sprintf("%s (%s)", figure(value, 3), figure(ratio, 2))
+				row[i] = fmt.Sprintf("%s (%s)", load.Figure(value, 3), load.Figure(ratio, 2))
 			}
 		}
 		if strings.Join(row, "") != "" {
@@ -190,19 +192,19 @@ func (c testCase) heading() string {
 	}
 	switch {
 	case c.load.isSizes():
-		return figure(float64(c.load.state)/1e6, 3) + " MB"
+		return load.Figure(float64(c.load.state)/1e6, 3) + " MB"
 	case c.load.state > 0:
 		return c.column + " snapshots"
 	case strings.HasSuffix(c.column, "KiB"):
 		return strings.TrimSuffix(c.column, "KiB") + " KiB"
 	case c.load.rate > 0:
-		return withCommas(c.column[1:]) + " a second"
+		return load.WithCommas(c.column[1:]) + " a second"
 	}
 	noun := map[byte]string{'c': "client", 'g': "group", 'n': "node"}[c.column[0]]
 	if c.column[1:] != "1" {
 		noun += "s"
 	}
-	return withCommas(c.column[1:]) + " " + noun
+	return load.WithCommas(c.column[1:]) + " " + noun
 }
 
 // detailTable returns a table with a row for each case and entrant. The row has the number of runs
@@ -230,7 +232,7 @@ func detailTable(cases []testCase, res *results) table {
 			for _, m := range metrics {
 				cell := ""
 				if s := res.series(c.measurement(e), m.key); len(s) > 0 {
-					cell = figure(s.median(), 3)
+					cell = load.Figure(s.median(), 3)
 				}
 				row = append(row, cell)
 			}
@@ -260,11 +262,11 @@ func ratioTable(cases []testCase, res *results, main metric, of string) table {
 				continue
 			}
 			low, high := result.spread()
-			row := []string{c.heading(), pair[0].String(), pair[1].String(), figure(result.median(), 3), figure(low, 3), figure(high, 3)}
+			row := []string{c.heading(), pair[0].String(), pair[1].String(), load.Figure(result.median(), 3), load.Figure(low, 3), load.Figure(high, 3)}
 			for _, m := range metrics {
 				cell := ""
 				if s := ratios(m); len(s) > 0 {
-					cell = figure(s.median(), 3)
+					cell = load.Figure(s.median(), 3)
 				}
 				row = append(row, cell)
 			}

@@ -127,6 +127,13 @@ func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	return m, p.check(0)
 }
 
+// Calls measures the rate, latency and cost of a call to a cluster in this process.
+func Calls(o Options, call func() error) (Metrics, error) {
+	calmMonitor()
+	l := loop{options: o, usage: Self, op: func(int) error { return call() }}
+	return l.run()
+}
+
 // Fill writes the given number of commands as fast as possible, and checks them as [Write] does.
 func Fill(sys System, entries, size int) error {
 	p, err := newProposals(sys, size)
