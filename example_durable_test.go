@@ -2,15 +2,19 @@ package raft_test
 
 import (
 	"bytes"
+	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -18,6 +22,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -61,28 +66,47 @@ func (t *table) Get(key string) (value string) {
 	return value
 }
 
-// Apply writes the row and the entry's position in one transaction: a crash leaves both or neither.
+// Apply is never called for a [raft.BatchingFSM].
+func (t *table) Apply(e *raft.Log) any { return t.ApplyBatch([]*raft.Log{e})[0] }
+
+// ApplyBatch writes the rows and the last entry's position in one transaction. The entries share
+// its syncs, and a crash leaves all of it or nothing.
 //
 // A command that the database can never take gets an ordinary response, which is the same on all
 // servers. Only a failure of the database halts this server, because skipping the entry would make
 // its table differ from the others for ever.
-func (t *table) Apply(e *raft.Log) any {
-	key, value, ok := bytes.Cut(e.Data, []byte("="))
-	switch {
-	case !ok || len(key) == 0:
-		return errors.New("want key=value")
-	case len(key) > bbolt.MaxKeySize:
-		return bolterrors.ErrKeyTooLarge
-	case len(value) > bbolt.MaxValueSize:
-		return bolterrors.ErrValueTooLarge
-	}
+func (t *table) ApplyBatch(entries []*raft.Log) []any {
+	responses, last := make([]any, len(entries)), entries[len(entries)-1]
 	err := t.db.Update(func(tx *bbolt.Tx) error {
-		return errors.Join(tx.Bucket(rows).Put(key, value), setPosition(tx, e.Index, e.Term))
+		for i, e := range entries {
+			if e.Type != raft.LogCommand {
+				continue
+			}
+			if key, value, refusal := parseRow(e.Data); refusal != nil {
+				responses[i] = refusal
+			} else if err := tx.Bucket(rows).Put(key, value); err != nil {
+				return err
+			}
+		}
+		return setPosition(tx, last.Index, last.Term)
 	})
 	if err != nil {
-		return raft.Halt(err)
+		responses[0] = raft.Halt(err)
 	}
-	return nil
+	return responses
+}
+
+func parseRow(command []byte) (key, value []byte, err error) {
+	key, value, ok := bytes.Cut(command, []byte("="))
+	switch {
+	case !ok || len(key) == 0:
+		err = errors.New("want key=value")
+	case len(key) > bbolt.MaxKeySize:
+		err = bolterrors.ErrKeyTooLarge
+	case len(value) > bbolt.MaxValueSize:
+		err = bolterrors.ErrValueTooLarge
+	}
+	return key, value, err
 }
 
 func setPosition(tx *bbolt.Tx, index, term uint64) error {
@@ -122,6 +146,24 @@ func (s tableSnapshot) Persist(sink raft.SnapshotSink) error {
 
 // Rolling back a read-only transaction loses no data, so the error is ignored.
 func (s tableSnapshot) Release() { _ = s.Rollback() }
+
+// Digest begins a read transaction too, and hashes its rows later. This method makes the table a
+// [raft.ComparableFSM]. It leaves out the position, which is no part of the state.
+func (t *table) Digest() (string, func(context.Context) ([]byte, error)) {
+	tx, err := t.db.Begin(false)
+	return "rows-1", func(ctx context.Context) ([]byte, error) {
+		if err != nil {
+			return nil, err
+		}
+		defer tableSnapshot{tx}.Release()
+		hash := sha256.New()
+		err := tx.Bucket(rows).ForEach(func(key, value []byte) error {
+			fmt.Fprintf(hash, "%d %d %s%s", len(key), len(value), key, value)
+			return ctx.Err()
+		})
+		return hash.Sum(nil), err
+	}
+}
 
 // RestoreAt replaces the table in one transaction.
 func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
@@ -243,6 +285,33 @@ func TestDurableExampleHaltsOnlyIfItsDatabaseFails(t *testing.T) {
 		<-r.Done()
 		if !errors.Is(r.Err(), bolterrors.ErrDatabaseNotOpen) {
 			t.Errorf("the node has stopped with %v", r.Err())
+		}
+	})
+}
+
+// BenchmarkDurableExample times the writes of 32 callers to one server.
+func BenchmarkDurableExample(b *testing.B) {
+	dir := b.TempDir()
+	state, err := openTable(filepath.Join(dir, "state"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer state.Close()
+	node, err := raftnode.Open(raftnode.Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)}, state)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer node.Shutdown(b.Context())
+	if _, err := node.ReadIndex(b.Context()); err != nil {
+		b.Fatal(err)
+	}
+	b.SetParallelism(max(32/runtime.GOMAXPROCS(0), 1))
+	b.ResetTimer()
+	b.RunParallel(func(pb *testing.PB) {
+		for pb.Next() {
+			if _, _, err := node.Propose(b.Context(), fmt.Appendf(nil, "key %d=%0100d", rand.IntN(100_000), 7)); err != nil {
+				b.Error(err)
+			}
 		}
 	})
 }
