@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -230,4 +231,30 @@ func TestAbandonedCommandIsNotResentForEver(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The callers of a follower share each fsync, as those of the leader do.
+func TestFollowerGathersItsCallers(t *testing.T) {
+	bubble(t, options{latency: 50 * time.Microsecond, sync: 4 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		timeOn := func(n *node) time.Duration {
+			began := time.Now()
+			var callers sync.WaitGroup
+			for i := range 16 {
+				callers.Go(func() {
+					for range 50 {
+						time.Sleep(time.Duration(i) * 20 * time.Microsecond)
+						if _, _, err := n.Propose(t.Context(), []byte("a")); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			callers.Wait()
+			return time.Since(began)
+		}
+		if onLeader, onFollower := timeOn(lead), timeOn(followers[0]); onFollower > onLeader*5/4 {
+			t.Errorf("the writes take %v on a follower, and %v on the leader", onFollower, onLeader)
+		}
+	})
 }

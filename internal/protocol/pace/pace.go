@@ -1,4 +1,5 @@
-// Package pace decides when a leader appends its queued proposals as a batch.
+// Package pace decides when a leader appends its queued proposals as a batch, and when a follower
+// forwards its own.
 package pace
 
 import (
@@ -40,14 +41,39 @@ type Pace struct {
 
 	hold time.Time // until when the next batch waits for the previous one to commit
 
-	// Until gather, the next batch waits for clients to propose again. It is zero if the batch does
-	// not wait.
-	gather time.Time
+	gathering
+}
 
-	want int // the queue length that ends the wait for clients early
+// gathering is a wait for clients to propose again, which is skipped more and more often while it
+// is futile.
+type gathering struct {
+	until time.Time // zero if the next batch does not wait
+	want  int       // the queue length that ends the wait early
 
-	skip    int // how many batches skip the wait for clients; doubles after each futile wait
-	skipped int // how many batches have skipped the wait for clients since the last such wait
+	skip    int // how many batches skip the wait; doubles after each futile wait
+	skipped int // how many batches have skipped the wait since the last one
+}
+
+// skips reports whether the next batch skips the wait, and counts it if so.
+func (g *gathering) skips() bool {
+	if g.skipped >= g.skip {
+		return false
+	}
+	g.skipped++
+	return true
+}
+
+// end ends any wait with a batch of n proposals.
+func (g *gathering) end(n int) {
+	if g.until.IsZero() {
+		return
+	}
+	g.until, g.skipped = time.Time{}, 0
+	if n >= g.want {
+		g.skip = 0
+	} else {
+		g.skip = min(2*g.skip+1, maxSkip)
+	}
 }
 
 const (
@@ -77,7 +103,7 @@ const Never = math.MaxInt
 // the number of uncommitted entries, and writing is true while the local disk is busy with a batch.
 func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	switch {
-	case uncommitted == 0 && now.Before(p.gather):
+	case uncommitted == 0 && now.Before(p.until):
 		return p.want
 	case uncommitted == 0:
 		return 1
@@ -97,7 +123,7 @@ func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	at := p.hold
 	if uncommitted == 0 {
-		at = p.gather
+		at = p.until
 	}
 	if !now.Before(at) {
 		return time.Time{}
@@ -143,26 +169,10 @@ func (p *Pace) Hurry(now time.Time) {
 // uncommitted the number of entries still uncommitted, and waiting the number of queued proposals.
 func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, waiting int) {
 	p.span = took
-	switch {
-	case uncommitted > 0 || n+waiting < 2 || !p.diskBound():
-	case p.skipped < p.skip:
-		p.skipped++
-	default:
-		p.gather, p.want = now.Add(min(p.flush/2, p.span/2, maxGather)), n+waiting
+	if uncommitted == 0 && n+waiting >= 2 && p.diskBound() && !p.skips() {
+		p.until, p.want = now.Add(min(p.flush/2, p.span/2, maxGather)), n+waiting
 	}
 }
 
 // Took tells p that the leader has started a batch of n proposals, which ends any wait for clients.
-// If the leader was waiting for more than n proposals, the wait has not paid off. Took then doubles
-// the number of batches that start without such a wait.
-func (p *Pace) Took(n int) {
-	if p.gather.IsZero() {
-		return
-	}
-	p.gather, p.skipped = time.Time{}, 0
-	if n >= p.want {
-		p.skip = 0
-	} else {
-		p.skip = min(2*p.skip+1, maxSkip)
-	}
-}
+func (p *Pace) Took(n int) { p.end(n) }
