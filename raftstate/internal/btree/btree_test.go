@@ -94,3 +94,33 @@ func depth(t *testing.T, n *node[int, int]) int {
 	}
 	return below + 1
 }
+
+// A copy stays as it is once the writer has taken a new Owner.
+func TestPut(t *testing.T) {
+	type version struct {
+		tree  Tree[int, int]
+		model map[int]*int
+	}
+	rng := rand.New(rand.NewPCG(5, 6))
+	v, owner := version{model: map[int]*int{}}, NewOwner()
+	var frozen []version
+	for i := range 60000 {
+		key, value := rng.IntN(2000), &i
+		v.model[key] = value
+		if deletions := []int{1, 5, 10}[i/10000%3]; rng.IntN(10) < deletions {
+			value = nil
+			delete(v.model, key)
+		}
+		if rng.IntN(50) == 0 {
+			v.tree = v.tree.after(write[int, int]{key, value})
+		} else {
+			v.tree.Put(owner, key, value)
+		}
+		if rng.IntN(300) == 0 {
+			frozen, owner = append(frozen, version{v.tree, maps.Clone(v.model)}), NewOwner()
+		}
+	}
+	for _, v := range append(frozen, v) {
+		check(t, v.tree, v.model, rng.IntN(2000))
+	}
+}
