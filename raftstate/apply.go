@@ -3,17 +3,24 @@ package raftstate
 import (
 	"crypto/sha256"
 	"time"
+
+	"github.com/hashicorp/raft/raftstate/internal/btree"
 )
 
 // An entryApplier applies one log entry to a private copy of the replicated data. It is
-// deterministic, and touches nothing but that copy.
+// deterministic, and has two steps. apply may run a command, and only notes its changes to the
+// tables, which the copy shares with its original. writeTables makes those changes, and cannot fail.
 type entryApplier[S any] struct {
 	machine    *Machine[S]
-	replicated *image[S] // The private copy, which no reader sees yet.
-	entry      *entry
+	replicated image[S] // The private copy, which no reader sees yet.
+	entry      entry
 	index      uint64    // The entry's log index.
 	appendedAt time.Time // The time at which the leader appended the entry.
+	run        commandRun[S]
 
+	newOutcome   *outcome      // The outcome for replicated.Calls, if the entry is a new call.
+	changedKey   string        // The key that the entry adds to replicated.Keys or deletes, if any.
+	newKeyRecord *keyRecord    // The record of changedKey, or nil to delete the key.
 	timerChanges []timerChange // The entry's changes to replicated.Timers, in order.
 }
 
@@ -36,25 +43,36 @@ func (a *entryApplier[S]) apply() (response any, _ *panicError) {
 		return response, nil
 	}
 	result, panicErr := a.applyCall()
-	if panicErr == nil {
-		a.replicated.Calls.recordOutcome(&a.entry.envelope, a.index, result)
-	}
+	a.newOutcome = result
 	return result, panicErr
+}
+
+// writeTables stores the changes that apply has noted. It changes the nodes of owner in place.
+func (a *entryApplier[S]) writeTables(owner btree.Owner) {
+	if a.newOutcome != nil {
+		a.replicated.Calls.recordOutcome(owner, &a.entry.envelope, a.index, a.newOutcome)
+	}
+	if a.changedKey != "" {
+		a.replicated.Keys.tree.Put(owner, a.changedKey, a.newKeyRecord)
+	}
+	for _, change := range a.timerChanges {
+		a.replicated.Timers.tree.Put(owner, change.name, change.timer)
+	}
 }
 
 // fireTimer removes the timer that the entry fires, and runs its command. It ignores the entry
 // unless that timer is still pending: two leaders may both have proposed the entry, and a command
 // may have replaced or cancelled the timer since.
 func (a *entryApplier[S]) fireTimer() (response any, _ *panicError) {
-	e := a.entry
+	e := &a.entry
 	// A timer is identified by Set, the index of the entry that set it, and by its encoded command.
 	if t := a.replicated.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
 		return nil, nil
 	}
-	a.changeTimer(timerChange{name: e.Timer})
+	a.timerChanges = append(a.timerChanges, timerChange{name: e.Timer})
 	// This built-in command deletes an expired key of CallOnce.
 	if e.command == expireKeyCommand {
-		a.replicated.Keys.Delete(e.input.String())
+		a.changedKey = e.input.String()
 		return nil, nil
 	}
 	return a.runCommand()
@@ -64,7 +82,7 @@ func (a *entryApplier[S]) fireTimer() (response any, _ *panicError) {
 // A repeated key gets the first call's outcome, or ErrKeyReused if the commands differ. A new key
 // is stored with the outcome, and with a timer that deletes the key after e.Keep.
 func (a *entryApplier[S]) applyCall() (*outcome, *panicError) {
-	e := a.entry
+	e := &a.entry
 	if e.Key == "" {
 		return a.runCommand()
 	}
@@ -78,41 +96,28 @@ func (a *entryApplier[S]) applyCall() (*outcome, *panicError) {
 	}
 	result, panicErr := a.runCommand()
 	if panicErr == nil {
-		a.replicated.Keys.setWithoutCopy(e.Key, &keyRecord{hash, *result})
+		a.changedKey, a.newKeyRecord = e.Key, &keyRecord{hash, *result}
 		body := expireKeyCommand.encodeBody(addressableValue(&e.Key))
-		a.changeTimer(timerChange{keyExpiryPrefix + e.Key, newTimer(a.index, a.appendedAt, e.Keep, body)})
+		a.timerChanges = append(a.timerChanges, timerChange{keyExpiryPrefix + e.Key, newTimer(a.index, a.appendedAt, e.Keep, body)})
 	}
 	return result, panicErr
 }
 
-// runCommand runs the entry's command as a transaction. On success it stores the new state, version
-// and timers in a.replicated, and returns the encoded result. Otherwise it stores nothing, and
-// returns the command's error as a rejected outcome, or the command's panic.
+// runCommand runs the entry's command as a transaction. On success it stores the new state and
+// version in a.replicated, notes the timers, and returns the encoded result. Otherwise it keeps
+// nothing, and returns the command's error as a rejected outcome, or the command's panic.
 func (a *entryApplier[S]) runCommand() (*outcome, *panicError) {
-	command := a.entry.command
-	run, panicErr := a.machine.runOnCopy(a.replicated, command, a.entry.input, a.index, a.appendedAt)
-	if panicErr != nil {
+	command, run := a.entry.command, &a.run
+	run.begin(a.machine, &a.replicated.State, a.replicated.Version, a.index, a.appendedAt)
+	if panicErr := run.execute(command, a.entry.input); panicErr != nil {
 		return nil, panicErr
 	}
 	if run.rejectedOutcome != nil {
 		return run.rejectedOutcome, nil
 	}
 	a.replicated.State, a.replicated.Version = deepCopy(a.machine.stateCodec, run.state), run.tx.privateVersion
-	for _, change := range run.tx.timerChanges {
-		a.changeTimer(change)
-	}
+	a.timerChanges = append(a.timerChanges, run.tx.timerChanges...)
 	var e encoder
 	e.writeValue(command.resultCodec, deepCopyReflected(command.resultCodec, run.result))
 	return &outcome{Value: string(e.buf)}, nil
-}
-
-// changeTimer sets a replicated timer, or cancels it if change.timer is nil. The change is also
-// kept in a.timerChanges, from which the server later updates its own deadlines.
-func (a *entryApplier[S]) changeTimer(change timerChange) {
-	if change.timer == nil {
-		a.replicated.Timers.Delete(change.name)
-	} else {
-		a.replicated.Timers.setWithoutCopy(change.name, change.timer)
-	}
-	a.timerChanges = append(a.timerChanges, change)
 }

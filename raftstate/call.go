@@ -185,11 +185,12 @@ func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, in
 // dryRunOnLocalState runs a command on a copy of the local state, and returns its panic, if any. It
 // skips the command if key, the idempotency key of CallOnce, already has a recorded outcome.
 func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) *panicError {
-	replicated := &r.fsm.published.Load().image
-	if replicated.Keys.tree.Get(key) != nil {
+	// Load the state first, so that it cannot have the effect of a command whose key is not found.
+	v := r.fsm.published.Load()
+	if key != "" && r.fsm.hasKey(key) {
 		return nil // The command will not run again.
 	}
-	_, panicErr := r.fsm.machine.runOnCopy(replicated, cmdType, deepCopyReflected(cmdType.inputCodec, input), replicated.Index+1, time.Now())
+	_, panicErr := r.fsm.machine.dryRun(v, cmdType, deepCopyReflected(cmdType.inputCodec, input))
 	return panicErr
 }
 

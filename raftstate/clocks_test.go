@@ -95,8 +95,9 @@ type watchedFSM struct {
 
 func (f watchedFSM) Apply(l *raft.Log) any {
 	l, s := f.lab.stamped(f.server, *l)
-	e, _ := f.machine.decodeEntry(l.Data)
-	f.lab.checkEntry(l.Index, s, e.Timer, f.published.Load().Timers)
+	var e entry
+	_ = f.machine.decodeEntry(l.Data, &e)
+	f.lab.checkEntry(l.Index, s, e.Timer, f.freeze().Timers)
 	return f.fsm.Apply(l)
 }
 
@@ -177,7 +178,7 @@ func (c *clockLab) checkPending(server int) {
 	const slack = 8 * time.Second
 	leader := c.lives[server]
 	caughtUpFor := time.Since(leader.connected) - settling
-	for name, t := range c.at(server).fsm.published.Load().Timers.tree.All {
+	for name, t := range c.at(server).fsm.freeze().Timers.tree.All {
 		set := c.committed[t.Set]
 		late := time.Since(set.at) - t.Delay
 		switch {

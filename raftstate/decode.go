@@ -44,7 +44,7 @@ func (d *decoder) readValue(c *codec, v reflect.Value) {
 			d.readList(c, v)
 		}
 	case mapKind:
-		asMap(v).decode(d, c)
+		*d = asMap(v).decode(*d, c)
 	case structKind:
 		d.readStruct(c, v)
 	}

@@ -122,7 +122,7 @@ func (e *encoder) writeValue(c *codec, v reflect.Value) {
 	case sliceKind, arrayKind:
 		e.writeList(c, v)
 	case mapKind:
-		asMap(v).encode(e, c)
+		*e = asMap(v).encode(*e, c)
 	case structKind:
 		e.writeStruct(c, v)
 	}

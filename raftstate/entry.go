@@ -93,7 +93,7 @@ func (c *sizeCounter) Write(p []byte) (int, error) {
 // encodeEntry returns the data of a log entry, ["service","command",input,envelope]. body is the
 // encoded name and input of the command, and env identifies the call or timer behind the entry.
 func (c *catalog) encodeEntry(body []byte, env envelope) []byte {
-	const envelopeSize = 80 // The size is typical, and only saves allocations.
+	envelopeSize := 104 + len(env.Key) + len(env.Timer) // The size is typical, and only saves allocations.
 	e := encoder{buf: make([]byte, 0, len(c.entryPrefix)+len(body)+envelopeSize)}
 	e.buf = append(append(e.buf, c.entryPrefix...), body...)
 	e.writeByte(',')
@@ -102,11 +102,11 @@ func (c *catalog) encodeEntry(body []byte, env envelope) []byte {
 	return e.buf
 }
 
-// decodeEntry decodes a log entry, ["service","command",input,envelope], in which the envelope
-// identifies the call or timer. The caller has checked that data begins with c.entryPrefix.
-func (c *catalog) decodeEntry(data []byte) (*entry, error) {
+// decodeEntry decodes a log entry, ["service","command",input,envelope], into e, which must be
+// zero. The caller has checked that data begins with c.entryPrefix.
+func (c *catalog) decodeEntry(data []byte, e *entry) error {
 	data = data[len(c.entryPrefix):]
-	d, e := decoder{scanner{unread: data}}, new(entry)
+	d := decoder{scanner{unread: data}}
 	name := d.readString()
 	e.command = c.commandsByName[string(name)]
 	// The empty name is that of the built-in command that forgets a key of CallOnce. Only a timer
@@ -116,7 +116,7 @@ func (c *catalog) decodeEntry(data []byte) (*entry, error) {
 	}
 	if e.command == nil {
 		d.fail("this binary has no command %.40q: run a binary that has it", name)
-		return nil, d.err
+		return d.err
 	}
 	d.expect(',')
 	e.input = reflect.New(e.command.inputCodec.typ).Elem()
@@ -128,5 +128,5 @@ func (c *catalog) decodeEntry(data []byte) (*entry, error) {
 	if e.command == expireKeyCommand && e.Timer == "" {
 		d.fail("the command has no name")
 	}
-	return e, d.expectEnd()
+	return d.expectEnd()
 }

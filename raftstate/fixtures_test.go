@@ -163,7 +163,7 @@ func (f *fsm[S]) call(command any) any {
 
 func (f *fsm[S]) snapshot() string {
 	var b strings.Builder
-	_ = f.machine.writeSnapshot(&b, &f.published.Load().image, false) // A Builder cannot fail.
+	_ = f.machine.writeSnapshot(&b, f.freeze(), false) // A Builder cannot fail.
 	return b.String()
 }
 

@@ -41,7 +41,7 @@ func TestFormat(t *testing.T) {
 	same(t, f.digest(), fmt.Sprintf("%x", sha256.Sum256([]byte(withoutReasons))))
 
 	var entries []string
-	for name, timer := range f.published.Load().Timers.All() {
+	for name, timer := range f.freeze().Timers.All() {
 		entries = append(entries, string(bankMachine.encodeTimerEntry(name, &timer)))
 	}
 	same(t, entries, []string{`["bank","add",{"N":1},{"Set":2,"Timer":"after:t"}]`, `["bank","","k",{"Set":1,"Timer":"once:k"}]`})
@@ -84,7 +84,7 @@ func TestRejectedCommandChangesNothing(t *testing.T) {
 	f.call(note{"kept"})
 	f.call(fail{"x"})
 	same(t, f.published.Load().State, bank{Notes: []string{"kept"}})
-	same(t, f.published.Load().Timers.Len(), 0)
+	same(t, f.freeze().Timers.Len(), 0)
 }
 
 type leak struct{}

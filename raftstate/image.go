@@ -17,8 +17,8 @@ import (
 // snapshotFormat names the format of snapshots, and the scheme of digests.
 const snapshotFormat = "raftstate/1"
 
-// An image is the replicated data of a service: the contents of a snapshot. An assignment copies an
-// image, and a published one never changes, so readers and snapshots need no lock.
+// An image is the replicated data of a service: the contents of a snapshot. Calls, Keys and Timers
+// are its tables, which an fsm changes in place.
 type image[S any] struct {
 	Index   uint64 // The log index of the service's last applied entry.
 	Version uint64 // The newest version of which a command has succeeded.
@@ -75,9 +75,9 @@ func (c *catalog) snapshotPrefix() []byte {
 // writeSnapshot writes the replicated data to w. If isDigest is true, the output is for a hash that
 // compares servers, and omits the texts and names of commands' errors, which may differ between
 // binaries.
-func (m *Machine[S]) writeSnapshot(w io.Writer, replicated *image[S], isDigest bool) error {
+func (m *Machine[S]) writeSnapshot(w io.Writer, replicated image[S], isDigest bool) error {
 	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsErrorDetails: isDigest}
-	e.writeValue(codecFor[image[S]](), addressableValue(replicated))
+	e.writeValue(codecFor[image[S]](), addressableValue(&replicated))
 	e.writeByte(']')
 	return e.flush()
 }
@@ -117,7 +117,7 @@ func (m *Machine[S]) readSnapshot(r io.Reader) (replicated image[S], err error) 
 		if !strings.HasPrefix(name, userTimerPrefix) && !strings.HasPrefix(name, keyExpiryPrefix) {
 			return replicated, fmt.Errorf("the timer %.40q is of an unknown kind", name)
 		}
-		if _, err := m.decodeEntry(m.encodeTimerEntry(name, t)); err != nil {
+		if err := m.decodeEntry(m.encodeTimerEntry(name, t), new(entry)); err != nil {
 			return replicated, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
 		}
 	}

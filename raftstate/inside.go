@@ -5,7 +5,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -73,7 +72,7 @@ func (f statetestFSM[S]) Call(command any, seq uint64) (string, []byte, error) {
 // Timer returns the name of a pending timer's command, and the log entry that fires the timer.
 // choice, modulo the number of timers, selects it. The entry is nil if no timer is pending.
 func (f statetestFSM[S]) Timer(choice int) (string, []byte) {
-	timers := f.published.Load().Timers
+	timers := f.freeze().Timers
 	choice %= max(timers.Len(), 1)
 	for name, t := range timers.tree.All {
 		choice--
@@ -90,12 +89,11 @@ func (f statetestFSM[S]) Timer(choice int) (string, []byte) {
 // identify. It returns the command's error if that wraps no error of NewRejection. Otherwise it
 // returns nil, even for a panic or an unreadable entry.
 func (f statetestFSM[S]) Try(data []byte) error {
-	e, err := f.machine.decodeEntry(data)
-	if err != nil {
+	var e entry
+	if f.machine.decodeEntry(data, &e) != nil {
 		return nil
 	}
-	replicated := &f.published.Load().image
-	run, panicErr := f.machine.runOnCopy(replicated, e.command, e.input, replicated.Index+1, time.Now())
+	run, panicErr := f.machine.dryRun(f.published.Load(), e.command, e.input)
 	if panicErr != nil || run.err == nil || len(run.rejectedOutcome.Reason.Names) > 0 {
 		return nil
 	}

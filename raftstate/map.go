@@ -41,7 +41,7 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 // rules.
 func (m *Map[K, V]) Set(key K, value V) {
 	codecFor[V]().deepCopyInPlace(addressableValue(&value))
-	m.setWithoutCopy(key, &value)
+	m.tree = m.tree.With(key, &value)
 }
 
 // Delete removes the key, if m has it.
@@ -87,9 +87,6 @@ func (m *Map[K, V]) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// setWithoutCopy stores a value without copying it. The value must never change afterwards.
-func (m *Map[K, V]) setWithoutCopy(key K, value *V) { m.tree = m.tree.With(key, value) }
-
 // withValueCopies wraps yield, so that it gets a deep copy of each value that a Map stores by
 // pointer.
 func withValueCopies[K, V any](yield func(K, V) bool) func(K, *V) bool {
@@ -97,12 +94,13 @@ func withValueCopies[K, V any](yield func(K, V) bool) func(K, *V) bool {
 	return func(key K, value *V) bool { return yield(key, deepCopy(c, *value)) }
 }
 
-// An anyMap is a pointer to a Map of any type. Codecs reach a Map's contents through it.
+// An anyMap is a pointer to a Map of any type. Codecs reach a Map's contents through it. They
+// pass and get back their encoder or decoder by value, since a pointer would move each to the heap.
 type anyMap interface {
 	Len() int
 	keyAndValueTypes() (key, value reflect.Type)
-	encode(*encoder, *codec)
-	decode(*decoder, *codec)
+	encode(encoder, *codec) encoder
+	decode(decoder, *codec) decoder
 }
 
 func (*Map[K, V]) keyAndValueTypes() (key, value reflect.Type) {
@@ -110,7 +108,7 @@ func (*Map[K, V]) keyAndValueTypes() (key, value reflect.Type) {
 }
 
 // encode writes m, whose type c describes, as a JSON object with ascending keys.
-func (m *Map[K, V]) encode(e *encoder, c *codec) {
+func (m *Map[K, V]) encode(e encoder, c *codec) encoder {
 	e.writeByte('{')
 	i, key := 0, new(K)
 	for k, value := range m.tree.All {
@@ -122,10 +120,11 @@ func (m *Map[K, V]) encode(e *encoder, c *codec) {
 		e.writeValue(c.elem, addressableValue(value))
 	}
 	e.writeByte('}')
+	return e
 }
 
 // decode replaces m with the next JSON object, whose keys must ascend. Errors are recorded in d.
-func (m *Map[K, V]) decode(d *decoder, c *codec) {
+func (m *Map[K, V]) decode(d decoder, c *codec) decoder {
 	var keys []K
 	var values []*V
 	d.expect('{')
@@ -138,4 +137,5 @@ func (m *Map[K, V]) decode(d *decoder, c *codec) {
 		d.readValue(c.elem, addressableValue(values[i]))
 	}
 	m.tree = btree.FromSorted(keys, values)
+	return d
 }

@@ -1,5 +1,7 @@
 package raftstate
 
+import "github.com/hashicorp/raft/raftstate/internal/btree"
+
 // This file decides whether the entry of a call is new, so that a call which is proposed several
 // times is applied once. All servers must decide alike, so these rules must never change.
 //
@@ -83,30 +85,28 @@ func (s *sessions) responseIfDuplicate(call *envelope, index uint64) any {
 // recordOutcome stores the outcome of a new call, applied at index, in the session of the calling
 // Replica. It drops the outcomes numbered below call.Done, because those calls have returned. A new
 // session may evict the least recently used one.
-func (s *sessions) recordOutcome(call *envelope, index uint64, result *outcome) {
+func (s *sessions) recordOutcome(owner btree.Owner, call *envelope, index uint64, result *outcome) {
 	// A session that looks new may have been evicted before. It therefore inherits Horizon, the log
 	// index up to which records may be missing.
 	next := session{Horizon: s.Horizon}
 	if stored := s.Sessions.tree.Get(call.From); stored != nil {
 		next = *stored
 	} else if s.Sessions.Len() >= maxSessions {
-		s.evictOldest()
+		s.evictOldest(owner)
 	}
 	next.Last, next.Done = index, max(next.Done, call.Done)
-	for seq := range next.Outcomes.tree.All {
-		if seq >= next.Done {
-			break
-		}
-		next.Outcomes.Delete(seq)
+	outcomes := &next.Outcomes.tree
+	for seq, first := outcomes.First(); first != nil && seq < next.Done; seq, first = outcomes.First() {
+		outcomes.Put(owner, seq, nil)
 	}
-	next.Outcomes.setWithoutCopy(call.Seq, result)
-	s.Sessions.setWithoutCopy(call.From, &next)
+	outcomes.Put(owner, call.Seq, result)
+	s.Sessions.tree.Put(owner, call.From, &next)
 }
 
 // evictOldest drops the least recently used session, or the first by name among equally old ones.
 // It raises s.Horizon, the log index up to which records of calls may be missing, to the index of
 // that session's last call.
-func (s *sessions) evictOldest() {
+func (s *sessions) evictOldest(owner btree.Owner) {
 	var oldest *session
 	var oldestName string
 	for name, stored := range s.Sessions.tree.All {
@@ -114,7 +114,7 @@ func (s *sessions) evictOldest() {
 			oldest, oldestName = stored, name
 		}
 	}
-	s.Sessions.Delete(oldestName)
+	s.Sessions.tree.Put(owner, oldestName, nil)
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 

@@ -47,7 +47,7 @@ func TestRepeatedCall(t *testing.T) {
 	same(t, addOne(f, envelope{From: "a", Seq: 2, Done: 2}), "2")
 	same(t, addOne(f, first), refusedAlreadyReturned)
 	same(t, addOne(f, envelope{From: "a", Seq: 1}), refusedAlreadyReturned)
-	same(t, f.published.Load().Calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
+	same(t, f.freeze().Calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
 }
 
 func TestEvictedSession(t *testing.T) {
@@ -59,7 +59,7 @@ func TestEvictedSession(t *testing.T) {
 	same(t, addOne(f, first), refusedMaybeEvicted)
 	same(t, addOne(f, envelope{From: "a", Seq: 1, At: 1}), "2")
 	same(t, addOne(f, first), refusedMaybeEvicted) // The session is back, without its old record.
-	same(t, f.published.Load().Calls.Sessions.Len(), maxSessions)
+	same(t, f.freeze().Calls.Sessions.Len(), maxSessions)
 }
 
 func TestEvictionSparesOtherSessions(t *testing.T) {
@@ -266,8 +266,8 @@ func (m *model) judge(l *raft.Log, response any, count int64) {
 		return
 	}
 	m.index = l.Index
-	e, err := bankMachine.decodeEntry(l.Data)
-	must(m.t, err)
+	var e entry
+	must(m.t, bankMachine.decodeEntry(l.Data, &e))
 	first, isRepeated := m.first[e.envelope]
 	result, _ := response.(*outcome)
 	isRight := false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/raftstate/internal/btree"
 )
 
 // This file proposes the entries of due timers. Only the leader does so. It proposes them in
@@ -136,8 +137,8 @@ func (p *timerProposer[S]) fireOneBatch(ctx context.Context) (err error) {
 		return err
 	}
 	// The dry runs of the timers' commands start from the applied state.
-	b.dataAtStart = p.fsm.published.Load().image
-	b.dataAfterDryRuns = b.dataAtStart
+	b.dataAtStart = p.fsm.freeze()
+	b.dataAfterDryRuns, b.owner = b.dataAtStart, btree.NewOwner()
 	if err = b.proposeUserTimers(); err == nil {
 		b.proposeKeyExpiries()
 	}
@@ -203,8 +204,9 @@ type timerBatch[S any] struct {
 	// requireVersionCached checks once per batch that all servers support the state's version.
 	requireVersionCached func() error
 
-	dataAtStart      image[S] // The replicated data at the start of the batch.
-	dataAfterDryRuns image[S] // The same data after the dry runs of the proposed timers.
+	dataAtStart      image[S]    // The replicated data at the start of the batch.
+	dataAfterDryRuns image[S]    // The same data after the dry runs of the proposed timers.
+	owner            btree.Owner // The owner of the nodes that only the tables of dataAfterDryRuns have.
 
 	quotaUsedByQueue [queueCount]int   // The timers counted against each queue's quota.
 	poppedTimers     []*scheduledTimer // The timers that this batch has taken from their queues.
@@ -269,8 +271,9 @@ func (b *timerBatch[S]) proposeUserTimers() error {
 	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
 		data := b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer)
 		// Decoding cannot fail: Tx.After has encoded the command, or Restore has checked it.
-		e, _ := b.fsm.machine.decodeEntry(data)
-		if e.command.version > 0 { // Every server has the commands of version 0.
+		applier := &entryApplier[S]{machine: b.fsm.machine}
+		_ = b.fsm.machine.decodeEntry(data, &applier.entry)
+		if applier.entry.command.version > 0 { // Every server has the commands of version 0.
 			switch err := b.requireVersionCached(); {
 			case errors.Is(err, raft.ErrOldVersion):
 				scheduled.queue, scheduled.notBefore = versionWaitQueue, b.now+versionRetryInterval
@@ -280,22 +283,22 @@ func (b *timerBatch[S]) proposeUserTimers() error {
 				return err
 			}
 		}
-		if b.dryRunTimer(scheduled, e) {
+		if b.dryRunTimer(scheduled, applier) {
 			b.proposeEntry(scheduled, data)
 		}
 	}
 	return nil
 }
 
-// dryRunTimer applies a timer's entry to a copy of the replicated data, and reports whether the
-// entry may be proposed. If so, b.dataAfterDryRuns keeps the changes for the batch's next dry run.
-// A timer whose command panics is postponed.
-func (b *timerBatch[S]) dryRunTimer(scheduled *scheduledTimer, e *entry) bool {
+// dryRunTimer applies a timer's entry, which applier has, to a copy of the replicated data. It
+// reports whether the entry may be proposed. If so, b.dataAfterDryRuns keeps the changes for the
+// batch's next dry run. A timer whose command panics is postponed.
+func (b *timerBatch[S]) dryRunTimer(scheduled *scheduledTimer, applier *entryApplier[S]) bool {
 	if b.dataAtStart.Timers.tree.Get(scheduled.name) != scheduled.timer {
 		return false // The timer was set or replaced after the batch began.
 	}
-	m, next := b.fsm.machine, b.dataAfterDryRuns
-	applier := entryApplier[S]{machine: m, replicated: &next, entry: e, index: next.Index + 1, appendedAt: time.Now()}
+	e := &applier.entry
+	applier.replicated, applier.index, applier.appendedAt = b.dataAfterDryRuns, b.dataAfterDryRuns.Index+1, time.Now()
 	input := deepCopyReflected(e.command.inputCodec, e.input) // The command may change its input.
 	if _, panicErr := applier.apply(); panicErr != nil {
 		b.postponeAfterPanic(scheduled, e.command, panicErr)
@@ -306,12 +309,15 @@ func (b *timerBatch[S]) dryRunTimer(scheduled *scheduledTimer, e *entry) bool {
 	// the next batch, which keeps their order. expireKeyCommand runs no code of the user.
 	hasEarlierProposals := len(b.futures) > 0
 	if hasEarlierProposals && e.command != expireKeyCommand {
-		if _, panicErr := m.runOnCopy(&b.dataAtStart, e.command, input, applier.index, applier.appendedAt); panicErr != nil {
+		var alone commandRun[S]
+		alone.begin(b.fsm.machine, &b.dataAtStart.State, b.dataAtStart.Version, applier.index, applier.appendedAt)
+		if alone.execute(e.command, input) != nil {
 			b.skipRestOfQueue(scheduled.queue)
 			return false
 		}
 	}
-	b.dataAfterDryRuns = next
+	applier.writeTables(b.owner)
+	b.dataAfterDryRuns = applier.replicated
 	return true
 }
 

@@ -28,7 +28,7 @@ func TestTimerNames(t *testing.T) {
 		mustCall(c, 0, plan{Name: "never", Delay: math.MaxInt64, Add: add{100000}})
 		time.Sleep(keyMargin + time.Minute)
 		same(t, c.read(0).N, int64(10106))
-		img := c.at(0).fsm.published.Load()
+		img := c.at(0).fsm.freeze()
 		same(t, []int{img.Keys.Len(), img.Timers.Len()}, []int{0, 1})
 	})
 }
@@ -38,7 +38,7 @@ func TestStaleTimerEntries(t *testing.T) {
 	f := emptyFSM(bankMachine)
 	set := func() []byte {
 		f.call(plan{Name: "t", Add: add{1}})
-		return bankMachine.encodeTimerEntry("after:t", f.published.Load().Timers.tree.Get("after:t"))
+		return bankMachine.encodeTimerEntry("after:t", f.freeze().Timers.tree.Get("after:t"))
 	}
 	replaced, current := set(), set()
 	f.applyNext(replaced)
@@ -109,7 +109,7 @@ func checkLease(c *cluster[bank], leader int) {
 	c.t.Helper()
 	mustCall(c, leader, plan{Name: "lease", Delay: time.Second, Add: add{1}})
 	time.Sleep(time.Second + 300*time.Millisecond)
-	if c.at(leader).fsm.published.Load().Timers.tree.Get(userTimerPrefix+"lease") != nil {
+	if c.at(leader).fsm.freeze().Timers.tree.Get(userTimerPrefix+"lease") != nil {
 		c.t.Error("a timer for a second is still pending after 1.3s")
 	}
 }
@@ -201,7 +201,7 @@ func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
 			}
 			return err
 		})
-		if left := r.fsm.published.Load().Keys.Len(); left > 3*512 {
+		if left := r.fsm.freeze().Keys.Len(); left > 3*512 {
 			t.Errorf("%d expired keys are left", left)
 		}
 	})

@@ -120,20 +120,23 @@ func (e *panicError) Error() string {
 	return fmt.Sprintf("raftstate: the command %q has panicked: %v", e.command, e.value)
 }
 
-// runOnCopy runs a command on a copy of replicated.State, as the log entry with the given index and
-// time. It returns the changed copy with the result or error, or else the command's panic, and
-// stores nothing. input is the command's value, which the command may change.
-func (m *Machine[S]) runOnCopy(replicated *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (run *commandRun[S], panicErr *panicError) {
+// begin prepares a run on a copy of a state that has reached a version, as the log entry with the
+// given index and time.
+func (run *commandRun[S]) begin(m *Machine[S], state *S, version, index uint64, now time.Time) {
+	run.tx = Tx{Index: index, Time: now.UTC(), Version: version, catalog: &m.catalog}
+	run.state = deepCopy(m.stateCodec, *state)
+}
+
+// execute runs a command, and records its result or error, or else returns its panic. input is the
+// command's value, which the command may change.
+func (run *commandRun[S]) execute(command *commandType, input reflect.Value) (panicErr *panicError) {
 	defer func() {
 		if value := recover(); value != nil {
-			run, panicErr = nil, &panicError{command.name, value, debug.Stack()}
+			panicErr = &panicError{command.name, value, debug.Stack()}
 		}
 	}()
-	version := max(replicated.Version, command.version)
-	run = &commandRun[S]{
-		tx:    Tx{Index: index, Time: now.UTC(), Version: version, catalog: &m.catalog, privateVersion: version},
-		state: deepCopy(m.stateCodec, replicated.State),
-	}
+	run.tx.Version = max(run.tx.Version, command.version)
+	run.tx.privateVersion = run.tx.Version
 	returned := command.applyMethod.Call([]reflect.Value{input, reflect.ValueOf(&run.state), reflect.ValueOf(&run.tx)})
 	run.result, run.err = returned[0], run.tx.timerErr
 	if !returned[1].IsNil() {
@@ -144,5 +147,12 @@ func (m *Machine[S]) runOnCopy(replicated *image[S], command *commandType, input
 		// recovered.
 		run.rejectedOutcome = newRejectedOutcome(run.err)
 	}
-	return run, nil
+	return nil
+}
+
+// dryRun runs a command on a copy of the state in v, as if it were the next entry.
+func (m *Machine[S]) dryRun(v *view[S], command *commandType, input reflect.Value) (*commandRun[S], *panicError) {
+	run := new(commandRun[S])
+	run.begin(m, &v.State, v.Version, v.Index+1, time.Now())
+	return run, run.execute(command, input)
 }
