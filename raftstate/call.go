@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -87,6 +88,11 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	return callWithEnvelope(ctx, r, command, envelope{Key: key, Keep: min(keep, maxTimerDelay) + keyMargin})
 }
 
+// An entryBuffer holds the log entry of a typical call. Propose copies it, so it can be used again.
+type entryBuffer [1024]byte
+
+var entryBuffers = sync.Pool{New: func() any { return new(entryBuffer) }}
+
 // callWithEnvelope implements Call and CallOnce. It checks that a command is safe to propose,
 // proposes it, and decodes its result or rejection. env, the metadata of the call's log entry, has
 // the idempotency key of CallOnce, if any.
@@ -96,14 +102,16 @@ func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Comm
 		return result, notProposedError{err}
 	}
 	input := addressableCopy(cmdType.inputCodec, reflect.ValueOf(command))
-	body, err := cmdType.encodeBodyWithin(raft.MaxEntrySize, input)
+	buf := entryBuffers.Get().(*entryBuffer)
+	defer entryBuffers.Put(buf)
+	entryStart, err := r.fsm.machine.beginEntry(buf[:], raft.MaxEntrySize, cmdType, input)
 	if err != nil {
 		return result, notProposedError{err}
 	}
 	if err := r.prepareToPropose(ctx, cmdType, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
-	callOutcome, err := r.proposeCall(ctx, body, env)
+	callOutcome, err := r.proposeCall(ctx, entryStart, env)
 	if err != nil {
 		return result, err
 	}
@@ -195,12 +203,13 @@ func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Valu
 }
 
 // proposeCall proposes the log entry of a call (one client command), and returns the command's
-// result or rejection. After an error the command may still take effect.
+// result or rejection. entryStart is the entry up to its envelope. After an error the command may
+// still take effect.
 //
 // A lost answer makes this server propose the entry again. To run the command only once, the
 // servers keep the outcomes of recent calls in a table, from which old ones are evicted. The
 // servers refuse a call that is not in the table if its outcome may have been evicted.
-func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope) (callOutcome *outcome, err error) {
+func (r *Replica[S]) proposeCall(ctx context.Context, entryStart []byte, env envelope) (callOutcome *outcome, err error) {
 	// Number the call, so that the servers detect duplicates.
 	r.callTracker.begin(&env)
 	defer func() {
@@ -214,7 +223,7 @@ func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope)
 		// raftonce.Propose proposes the entry again whenever an answer is lost. Count its
 		// proposals.
 		node := proposalCountingNode{Node: r.Node}
-		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.encodeEntry(body, env))
+		response, _, err := raftonce.Propose(ctx, &node, finishEntry(entryStart, env))
 		if err != nil {
 			return nil, err
 		}

@@ -145,7 +145,7 @@ func isMap(t reflect.Type) bool {
 // initMapCodec makes c the codec of a Map, and builds the codecs of its keys and values. path is
 // the Map's name in errors, and enclosing is the chain of types that lead to the keys and values.
 func (c *codec) initMapCodec(path string, enclosing []reflect.Type) (err error) {
-	// An assignment makes a deep copy of a Map, because its tree is immutable.
+	// An assignment makes a deep copy of a Map, because no write changes a copy of its tree.
 	c.kind, c.copiesByAssignment = mapKind, true
 	key, value := asMap(reflect.New(c.typ).Elem()).keyAndValueTypes()
 	c.key, err = buildCodec(key, "the key of "+path, enclosing)

@@ -56,19 +56,24 @@ func (t *commandType) encodeBody(input reflect.Value) []byte {
 	return e.buf
 }
 
-const typicalBodySize = 128
+// These sizes only save allocations.
+const (
+	typicalBodySize     = 128
+	typicalEnvelopeSize = 192
+)
 
-// encodeBodyWithin is like encodeBody, but fails with raft.ErrEntryTooLarge if the body has more
-// than limit bytes. It measures a large body before it takes the memory for it.
-func (t *commandType) encodeBodyWithin(limit int, input reflect.Value) ([]byte, error) {
+// beginEntry returns a command's log entry up to its envelope, in buf if it fits there. It fails
+// with raft.ErrEntryTooLarge beyond limit bytes, and measures a large body before it takes the
+// memory for it.
+func (c *catalog) beginEntry(buf []byte, limit int, t *commandType, input reflect.Value) ([]byte, error) {
 	counter := sizeCounter{limit: limit}
-	e := encoder{buf: make([]byte, 0, typicalBodySize), dst: &counter}
+	e := encoder{buf: append(buf[:0], c.entryPrefix...), dst: &counter}
 	e.writeBody(t, input)
 	switch size := counter.size + len(e.buf); {
 	case size > limit:
 		return nil, raft.ErrEntryTooLarge
 	case size > len(e.buf): // A part of the body was only counted.
-		e = encoder{buf: make([]byte, 0, size)}
+		e = encoder{buf: append(make([]byte, 0, size+typicalEnvelopeSize), c.entryPrefix...)}
 		e.writeBody(t, input)
 	}
 	return e.buf, nil
@@ -93,9 +98,13 @@ func (c *sizeCounter) Write(p []byte) (int, error) {
 // encodeEntry returns the data of a log entry, ["service","command",input,envelope]. body is the
 // encoded name and input of the command, and env identifies the call or timer behind the entry.
 func (c *catalog) encodeEntry(body []byte, env envelope) []byte {
-	envelopeSize := 104 + len(env.Key) + len(env.Timer) // The size is typical, and only saves allocations.
-	e := encoder{buf: make([]byte, 0, len(c.entryPrefix)+len(body)+envelopeSize)}
-	e.buf = append(append(e.buf, c.entryPrefix...), body...)
+	buf := make([]byte, 0, len(c.entryPrefix)+len(body)+typicalEnvelopeSize)
+	return finishEntry(append(append(buf, c.entryPrefix...), body...), env)
+}
+
+// finishEntry appends the envelope to the start of a log entry.
+func finishEntry(start []byte, env envelope) []byte {
+	e := encoder{buf: start}
 	e.writeByte(',')
 	e.writeValue(envelopeCodec, addressableValue(&env))
 	e.writeByte(']')

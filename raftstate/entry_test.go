@@ -28,7 +28,7 @@ func TestOversizedBodyTakesNoMemory(t *testing.T) {
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		_, err := uploadType.encodeBodyWithin(limit, addressableValue(&command))
+		_, err := bankMachine.beginEntry(nil, limit, uploadType, addressableValue(&command))
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; err != raft.ErrEntryTooLarge || used > limit/2 {
 			t.Errorf("%s: got %v after allocating %d bytes", name, err, used)
@@ -41,12 +41,12 @@ func TestLargeBodyKeepsItsFormat(t *testing.T) {
 	for offset := range 12 {
 		text := strings.Repeat("x", pieceSize-offset) + "\U0001F600\x80\x80\x80\x80\xf0\x9f\n" + strings.Repeat("€", pieceSize)
 		command := upload{Bytes: []byte(text), Text: text}
-		want := `"upload",{"Bytes":"` + base64.StdEncoding.EncodeToString(command.Bytes) + `","Text":` + string(appendString(nil, text)) + "}"
-		got, err := uploadType.encodeBodyWithin(len(want), addressableValue(&command))
+		want := `["bank","upload",{"Bytes":"` + base64.StdEncoding.EncodeToString(command.Bytes) + `","Text":` + string(appendString(nil, text)) + "}"
+		got, err := bankMachine.beginEntry(nil, len(want), uploadType, addressableValue(&command))
 		if err != nil || string(got) != want {
 			t.Errorf("with the offset %d: got another body, or the error %v", offset, err)
 		}
-		_, err = uploadType.encodeBodyWithin(len(want)-1, addressableValue(&command))
+		_, err = bankMachine.beginEntry(nil, len(want)-1, uploadType, addressableValue(&command))
 		same(t, err, raft.ErrEntryTooLarge)
 	}
 }

@@ -41,11 +41,11 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 // rules.
 func (m *Map[K, V]) Set(key K, value V) {
 	codecFor[V]().deepCopyInPlace(addressableValue(&value))
-	m.tree = m.tree.With(key, &value)
+	m.tree.Set(key, &value)
 }
 
 // Delete removes the key, if m has it.
-func (m *Map[K, V]) Delete(key K) { m.tree = m.tree.Without(key) }
+func (m *Map[K, V]) Delete(key K) { m.tree.Set(key, nil) }
 
 // All yields the keys in ascending order, with copies of their values. The loop may change m, and
 // does not see those changes.

@@ -64,7 +64,7 @@ func (m modelledMap) check(t *testing.T, start int64) {
 // Each copy of a Map follows a Go map of its own, while other goroutines read and change the copies
 // from which it stems.
 func TestMapCopiesAgainstGoMaps(t *testing.T) {
-	for _, size := range []int64{20, 150, 1500} {
+	for _, size := range []int64{20, 140, 1500} {
 		rng := rand.New(rand.NewPCG(1, uint64(size)))
 		first := modelledMap{model: map[int64]int64{}}
 		for key := range size {

@@ -68,7 +68,9 @@ func (s *scanner) readByte() byte {
 
 // expect consumes the next byte, and fails unless that is the wanted one.
 func (s *scanner) expect(want byte) {
-	if got := s.readByte(); got != want {
+	if len(s.unread) > 0 && s.unread[0] == want {
+		s.unread = s.unread[1:]
+	} else if got := s.readByte(); got != want {
 		s.fail("found %q in place of %q", got, want)
 	}
 }
@@ -107,10 +109,7 @@ func (s *scanner) readString() []byte {
 	s.expect('"')
 	s.tokenBuf = s.tokenBuf[:0]
 	for s.peek(); s.err == nil; s.peek() {
-		i := 0
-		for i < len(s.unread) && s.unread[i] != '"' && s.unread[i] != '\\' {
-			i++
-		}
+		i := plainTextLength(s.unread)
 		if i < len(s.unread) && s.unread[i] == '"' {
 			return s.finishToken(i, i+1)
 		}
@@ -120,6 +119,19 @@ func (s *scanner) readString() []byte {
 		}
 	}
 	return nil
+}
+
+// plainTextLength returns the number of bytes in b before the first quote or backslash. It stops
+// early in a long b, or else a string with many escapes would take quadratic time.
+func plainTextLength(b []byte) int {
+	b = b[:min(len(b), 256)]
+	if i := bytes.IndexByte(b, '"'); i >= 0 {
+		b = b[:i]
+	}
+	if i := bytes.IndexByte(b, '\\'); i >= 0 {
+		return i
+	}
+	return len(b)
 }
 
 // finishToken returns the token that consists of s.tokenBuf and the next size unread bytes. It

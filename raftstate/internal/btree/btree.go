@@ -1,7 +1,6 @@
 // Package btree is a sorted map whose copies share their nodes. It has two kinds of writes:
 //
-//   - [Tree.With] and [Tree.Without] return a new tree, and leave the old one as it is. Any number
-//     of goroutines may use either.
+//   - [Tree.Set] changes no copy of its tree. Other goroutines may read and change those meanwhile.
 //   - [Tree.Put] changes nodes in place, for a writer that knows who has copies of its tree.
 package btree
 
@@ -19,8 +18,8 @@ const (
 // A Tree is a B+ tree from keys to pointers. The zero Tree is empty.
 type Tree[K cmp.Ordered, V any] struct {
 	root    *node[K, V]
-	pending *buffer[K, V] // The writes that root lacks, or nil.
-	size    int           // The number of keys, after the pending writes.
+	pending pendingWrites[K, V] // The writes that root lacks.
+	size    int                 // The number of keys, after the pending writes.
 }
 
 // A node is a leaf, with a value for each key, or an inner node, with a child for each key. An
@@ -53,9 +52,9 @@ func (t Tree[K, V]) Len() int { return t.size }
 
 // Get returns the key's value, or nil if the tree lacks the key.
 func (t Tree[K, V]) Get(key K) *V {
-	if t.pending != nil {
-		if i, found := t.pending.writes.search(key); found {
-			return t.pending.writes[i].value
+	if t.pending.numKeys > 0 {
+		if i, found := t.pending.search(key); found {
+			return t.pending.at(i).value
 		}
 	}
 	n := t.root

@@ -15,10 +15,11 @@ func TestAgainstMap(t *testing.T) {
 	for i := range 30000 {
 		deletions := []int{1, 5, 10}[i/5000%3] // The share of deletions, in tenths.
 		if key := rng.IntN(1500); rng.IntN(10) < deletions {
-			tree = tree.Without(key)
+			tree.Set(key, nil)
 			delete(model, key)
 		} else {
-			tree, model[key] = tree.With(key, &i), &i
+			tree.Set(key, &i)
+			model[key] = &i
 		}
 		if i%500 == 0 {
 			check(t, tree, model, rng.IntN(1500))
@@ -42,7 +43,7 @@ func TestFromSorted(t *testing.T) {
 				check(t, tree, model, size/2)
 			}
 			key := []int{i / 2, size - 1 - i/2}[i%2]
-			tree = tree.Without(key)
+			tree.Set(key, nil)
 			delete(model, key)
 		}
 		if tree != (Tree[int, int]{}) {
@@ -112,7 +113,7 @@ func TestPut(t *testing.T) {
 			delete(v.model, key)
 		}
 		if rng.IntN(50) == 0 {
-			v.tree = v.tree.after(write[int, int]{key, value})
+			v.tree.Set(key, value)
 		} else {
 			v.tree.Put(owner, key, value)
 		}

@@ -5,31 +5,21 @@ import (
 	"sync/atomic"
 )
 
-// This file has the writes that leave the old tree as it is.
+// This file has the writes that change no copy of their tree.
 //
 // Go has no hook on assignments, so such a write cannot know who has a copy of the tree, and may
 // change no node. Copying a path for each write is costly, though. A large tree therefore collects
-// a few writes in a buffer, and then applies them together, as an Owner that is dropped before
+// a few writes in a journal, and then applies them together, as an Owner that is dropped before
 // anyone sees its nodes. Each node is thus copied at most once for all those writes, and not at all
 // for a tree that is dropped first, like that of a dry run.
 
 const (
-	maxPending = 16 // Each write copies the buffer, and each lookup searches it.
+	maxPending = 14 // With this many, neither a journal nor a pendingWrites wastes any bytes.
 
-	// Pending writes keep the values that they replace in memory. So a tree may have only one for so
-	// many keys, which also means that they never empty its root.
-	keysPerPending = 2 * maxKeys
+	// minSizeForPending is the size from which a tree collects writes. They keep the values that they
+	// replace in memory, which should be a small share of all.
+	minSizeForPending = 4 * maxKeys
 )
-
-// A buffer holds a tree's pending writes, which never change. Trees with the same buffer have the
-// same root.
-type buffer[K cmp.Ordered, V any] struct {
-	writes writes[K, V]
-
-	// settled caches the root that has the writes, because many copies of a tree may find its buffer
-	// full. Goroutines that race to compute it store equal trees.
-	settled atomic.Pointer[node[K, V]]
-}
 
 // A write gives a key a value, or removes the key if the value is nil.
 type write[K cmp.Ordered, V any] struct {
@@ -37,76 +27,101 @@ type write[K cmp.Ordered, V any] struct {
 	value *V
 }
 
-// writes is a list with strictly ascending keys.
-type writes[K cmp.Ordered, V any] []write[K, V]
+// A journal is a list of writes to one root, which only grows. Copies of a tree share it, and each
+// sees as much of its start as it did when it was made. Of the copies that see it all, the first to
+// write claims the next slot. Any other must begin a journal of its own.
+type journal[K cmp.Ordered, V any] struct {
+	writes  [maxPending]write[K, V]
+	claimed atomic.Uint32
+
+	// settled caches the root that has all writes of a full journal, which many copies may need.
+	// Goroutines that race to compute it store equal trees.
+	settled atomic.Pointer[node[K, V]]
+}
+
+// pendingWrites is one tree's part of a journal. The zero value has no writes.
+type pendingWrites[K cmp.Ordered, V any] struct {
+	journal *journal[K, V]
+	seen    uint8             // The number of the journal's writes that belong to the tree.
+	numKeys uint8             // The number of different keys in those writes.
+	slots   [maxPending]uint8 // The position of the last write of each key, by ascending key.
+}
+
+// at returns the last write of the key that has i lower ones.
+func (p *pendingWrites[K, V]) at(i int) *write[K, V] { return &p.journal.writes[p.slots[i]] }
 
 // search is like slices.BinarySearch. slices.BinarySearchFunc would slow down every lookup.
-func (w writes[K, V]) search(key K) (i int, found bool) {
-	for end := len(w); i < end; {
-		if middle := int(uint(i+end) / 2); cmp.Less(w[middle].key, key) {
+func (p *pendingWrites[K, V]) search(key K) (i int, found bool) {
+	for end := int(p.numKeys); i < end; {
+		if middle := (i + end) >> 1; cmp.Less(p.at(middle).key, key) {
 			i = middle + 1
 		} else {
 			end = middle
 		}
 	}
-	return i, i < len(w) && !cmp.Less(key, w[i].key)
+	return i, i < int(p.numKeys) && !cmp.Less(key, p.at(i).key)
 }
 
-// list returns the writes. b may be nil.
-func (b *buffer[K, V]) list() writes[K, V] {
-	if b == nil {
-		return nil
+// add adds a write, for which p must have room.
+func (p *pendingWrites[K, V]) add(w write[K, V]) {
+	slot := p.seen
+	if shared := p.journal; shared == nil || !shared.claimed.CompareAndSwap(uint32(slot), uint32(slot+1)) {
+		p.journal = new(journal[K, V])
+		p.journal.claimed.Store(uint32(slot + 1))
+		if shared != nil {
+			copy(p.journal.writes[:], shared.writes[:slot])
+		}
 	}
-	return b.writes
+	p.journal.writes[slot], p.seen = w, slot+1
+	i, found := p.search(w.key)
+	if !found {
+		copy(p.slots[i+1:], p.slots[i:])
+		p.numKeys++
+	}
+	p.slots[i] = slot
 }
 
-// With returns a tree in which the key has the value, which must not be nil.
-func (t Tree[K, V]) With(key K, value *V) Tree[K, V] { return t.after(write[K, V]{key, value}) }
-
-// Without returns a tree that lacks the key.
-func (t Tree[K, V]) Without(key K) Tree[K, V] { return t.after(write[K, V]{key, nil}) }
-
-// after returns a tree that has one more write.
-func (t Tree[K, V]) after(w write[K, V]) Tree[K, V] {
-	limit := min(maxPending, t.size/keysPerPending)
-	if limit < 2 {
-		t.Put(NewOwner(), w.key, w.value)
-		return t
+// Set gives the key the value, or removes the key if the value is nil. It changes no copy of t.
+func (t *Tree[K, V]) Set(key K, value *V) {
+	if t.size < minSizeForPending {
+		t.Put(NewOwner(), key, value)
+		return
 	}
-	switch hasKey := t.Get(w.key) != nil; {
-	case !hasKey && w.value == nil:
-		return t
+	switch hasKey := t.Get(key) != nil; {
+	case !hasKey && value == nil:
+		return
 	case !hasKey:
 		t.size++
-	case w.value == nil:
+	case value == nil:
 		t.size--
 	}
-	if len(t.pending.list()) >= limit {
+	if t.pending.seen == maxPending {
 		t.settle()
 	}
-	earlier := t.pending.list()
-	lo, found := earlier.search(w.key)
-	hi := lo
-	if found {
-		hi++
-	}
-	t.pending = &buffer[K, V]{writes: splice(false, earlier, lo, hi, w)}
-	return t
+	t.pending.add(write[K, V]{key, value})
 }
 
 // settle moves the pending writes into t's nodes. It changes no copy of t.
 func (t *Tree[K, V]) settle() {
-	if t.pending == nil {
+	switch p := &t.pending; p.seen {
+	case 0:
 		return
-	}
-	root := t.pending.settled.Load()
-	if root == nil {
-		nodes, owner := Tree[K, V]{root: t.root}, NewOwner()
-		for _, w := range t.pending.writes {
-			nodes.Put(owner, w.key, w.value)
+	case maxPending:
+		if p.journal.settled.Load() == nil {
+			p.journal.settled.Store(p.applyTo(t.root))
 		}
-		root = nodes.root
-		t.pending.settled.Store(root)
+		t.root = p.journal.settled.Load()
+	default:
+		t.root = p.applyTo(t.root)
 	}
-	t.root, t.pending = root, nil
+	t.pending = pendingWrites[K, V]{}
+}
+
+// applyTo returns a root that has the writes, and leaves the old one as it is.
+func (p *pendingWrites[K, V]) applyTo(root *node[K, V]) *node[K, V] {
+	t, owner := Tree[K, V]{root: root}, NewOwner()
+	for i := range int(p.numKeys) {
+		t.Put(owner, p.at(i).key, p.at(i).value)
+	}
+	return t.root
 }

@@ -28,20 +28,20 @@ func (t Tree[K, V]) First() (key K, value *V) {
 // A walker is the state of a loop. Its methods return false once yield has.
 type walker[K cmp.Ordered, V any] struct {
 	step    int // 1 for ascending keys, and -1 for descending ones.
-	pending writes[K, V]
+	pending pendingWrites[K, V]
 	next    int // The position of the next pending write, which is out of range if none is left.
 }
 
 // walk yields the pairs from *start on, or all pairs if start is nil.
-func (t Tree[K, V]) walk(start *K, isBackward bool, yield func(K, *V) bool) {
+func (t *Tree[K, V]) walk(start *K, isBackward bool, yield func(K, *V) bool) {
 	if t.root == nil {
 		return
 	}
-	w := walker[K, V]{step: 1, pending: t.pending.list()}
+	w := walker[K, V]{step: 1, pending: t.pending}
 	if isBackward {
 		w.step = -1
 	}
-	w.next = w.end(len(w.pending))
+	w.next = w.end(int(w.pending.numKeys))
 	if start != nil {
 		w.next = w.nearest(w.pending.search(*start))
 	}
@@ -110,17 +110,17 @@ func (w *walker[K, V]) visitLeaf(n *node[K, V], i int, yield func(K, *V) bool) b
 	return true
 }
 
-func (w *walker[K, V]) hasPending() bool { return 0 <= w.next && w.next < len(w.pending) }
+func (w *walker[K, V]) hasPending() bool { return 0 <= w.next && w.next < int(w.pending.numKeys) }
 
 // comparePending is negative if the loop reaches the next pending write before the key, zero if
 // that write has the key, and otherwise positive.
 func (w *walker[K, V]) comparePending(key K) int {
-	return w.step * cmp.Compare(w.pending[w.next].key, key)
+	return w.step * cmp.Compare(w.pending.at(w.next).key, key)
 }
 
 // yieldPending passes the next pending write, and yields it unless it is a removal.
 func (w *walker[K, V]) yieldPending(yield func(K, *V) bool) bool {
-	next := w.pending[w.next]
+	next := w.pending.at(w.next)
 	w.next += w.step
 	return next.value == nil || yield(next.key, next.value)
 }
