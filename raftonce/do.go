@@ -3,6 +3,7 @@ package raftonce
 import (
 	"cmp"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 
@@ -64,12 +65,13 @@ type Result struct {
 // memory. Some commands, such as an overdraft, are rejected by all servers alike. apply must report
 // such a rejection in its result and not as an error, because a Halt would stop all servers.
 func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, error) {
-	record, err := s.Get(recordKey(t))
+	key := recordKey(t)
+	record, err := s.Get(key)
 	switch {
 	case err != nil:
 		return Result{}, err
 	case len(record) > 0 && record[0] != recordFormat:
-		return Result{}, damaged(recordKey(t))
+		return Result{}, damaged(key)
 	case len(record) > 0:
 		return Result{Value: valueOf(record), Repeated: true}, nil
 	case t.index() == 0 || t.index() >= index:
@@ -87,7 +89,7 @@ func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, 
 		return Result{}, err
 	}
 	record = append([]byte{recordFormat}, value...)
-	if err := remember(s, t, record); err != nil {
+	if err := remember(s, t, key, record); err != nil {
 		return Result{}, err
 	}
 	return Result{Value: valueOf(record)}, nil
@@ -130,9 +132,18 @@ const (
 	recordFormat = 1
 )
 
-func recordKey(t Ticket) []byte     { return []byte("t" + t.String()) }
-func queueKey(number uint64) []byte { return fmt.Appendf(nil, "q%016x", number) }
-func valueOf(record []byte) []byte  { return append([]byte(nil), record[1:]...) }
+func recordKey(t Ticket) []byte { return hexKey('t', t[:]) }
+
+func queueKey(number uint64) []byte {
+	return hexKey('q', binary.BigEndian.AppendUint64(make([]byte, 0, 8), number))
+}
+
+// hexKey returns the prefix and then the hexadecimal digits of data, with one allocation.
+func hexKey(prefix byte, data []byte) []byte {
+	return hex.AppendEncode(append(make([]byte, 0, 1+hex.EncodedLen(len(data))), prefix), data)
+}
+
+func valueOf(record []byte) []byte { return append([]byte(nil), record[1:]...) }
 
 func damaged(key []byte) error {
 	return fmt.Errorf("raftonce: the Store's value of %q is damaged or missing: rebuild this server's state from a snapshot", key)
@@ -150,14 +161,14 @@ func readHead(s Store) (head, error) {
 	return head{number(b), number(b[8:]), number(b[16:]), number(b[24:])}, nil
 }
 
-// remember stores the record of a new ticket. It reads the queue's bounds and limit from the Store
-// again, because apply may have called SetLimit.
-func remember(s Store, t Ticket, record []byte) error {
+// remember stores the record of a new ticket under key. It reads the queue's bounds and limit from
+// the Store again, because apply may have called SetLimit.
+func remember(s Store, t Ticket, key, record []byte) error {
 	h, err := readHead(s)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.Put(recordKey(t), record), s.Put(queueKey(h.next), t[:])); err != nil {
+	if err := errors.Join(s.Put(key, record), s.Put(queueKey(h.next), t[:])); err != nil {
 		return err
 	}
 	h.next++
