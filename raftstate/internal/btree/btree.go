@@ -9,30 +9,11 @@ import (
 	"slices"
 )
 
-// A write may copy one node on each level, so the nodes are narrower than those of a tree on disk.
-const (
-	maxKeys = 32
-	minKeys = maxKeys / 4 // Only the root may have fewer.
-)
-
 // A Tree is a B+ tree from keys to pointers. The zero Tree is empty.
 type Tree[K cmp.Ordered, V any] struct {
 	root    *node[K, V]
 	pending pendingWrites[K, V] // The writes that root lacks.
 	size    int                 // The number of keys, after the pending writes.
-}
-
-// A node is a leaf, with a value for each key, or an inner node, with a child for each key. An
-// inner node's key is above all keys of the previous child, and not above any key of its own child.
-// The first key of a level's first inner node has no meaning.
-//
-// The copy of a node shares the keys until it changes them. It clips them, so keys with spare
-// capacity are the node's own.
-type node[K cmp.Ordered, V any] struct {
-	keys     []K
-	values   []*V
-	children []*node[K, V]
-	owner    Owner
 }
 
 // FromSorted returns a tree with the given keys, which must ascend strictly, and their values.
@@ -68,15 +49,4 @@ func (t Tree[K, V]) Get(key K) *V {
 		return n.values[i]
 	}
 	return nil
-}
-
-func (n *node[K, V]) isLeaf() bool { return n.children == nil }
-
-// childFor returns the position of the only child that can hold the key.
-func (n *node[K, V]) childFor(key K) int {
-	i, found := slices.BinarySearch(n.keys[1:], key)
-	if found {
-		return i + 1
-	}
-	return i
 }
