@@ -15,10 +15,11 @@ import (
 
 // This file proposes the entries of due timers. Only the leader does so. It proposes them in
 // batches. Each queue of timers has its own quota in a batch, so that a backlog in one queue delays
-// no other.
+// no other. The quota rises by the number of timers that the queue has gained since the previous
+// batch began, so that a queue with a backlog shrinks under any load.
 
 const (
-	// These are a batch's quotas: for each queue of Tx.After's timers, and for CallOnce's keys.
+	// These are a batch's least quotas: for each queue of Tx.After's timers, and for CallOnce's keys.
 	timersPerBatch      = 256
 	keyExpiriesPerBatch = 1024
 
@@ -81,6 +82,7 @@ func (p *timerProposer[S]) hasDueTimer() bool {
 func (p *timerProposer[S]) fireDueTimers() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	p.fsm.schedule.takeNumSet() // Timers that were set while none was due raise no quota.
 	leaderChanges := p.Node.WatchLeader(ctx)
 	for pause := minRetryPause; p.hasDueTimer(); {
 		changed, retry := p.fsm.schedule.changed, (<-chan time.Time)(nil)
@@ -126,6 +128,7 @@ func (p *timerProposer[S]) fireOneBatch(ctx context.Context) (err error) {
 		isPanicLogged:        map[*commandType]bool{},
 		requireVersionCached: sync.OnceValue(func() error { return p.requireVersion(ctx) }),
 	}
+	b.setQuotas()
 	b.clockReading, _ = p.fsm.schedule.checkDue()
 	// The node stamps an entry with the time at which its main loop began the current step. Wait
 	// for the end of that step, so that no entry of the batch gets a time before the clock reading.
@@ -208,30 +211,36 @@ type timerBatch[S any] struct {
 	dataAfterDryRuns image[S]    // The same data after the dry runs of the proposed timers.
 	owner            btree.Owner // The owner of the nodes that only the tables of dataAfterDryRuns have.
 
-	quotaUsedByQueue [queueCount]int   // The timers counted against each queue's quota.
-	poppedTimers     []*scheduledTimer // The timers that this batch has taken from their queues.
-	futures          []raft.ApplyFuture
-	isPanicLogged    map[*commandType]bool // The commands whose panics were logged.
+	quotaByQueue  [queueCount]int   // How many more timers each queue may add.
+	poppedTimers  []*scheduledTimer // The timers that this batch has taken from their queues.
+	futures       []raft.ApplyFuture
+	isPanicLogged map[*commandType]bool // The commands whose panics were logged.
 }
 
-// quotaCounter returns the counter of the timers that this batch has charged to a queue's quota.
-// The quotas keep a backlog in one queue from delaying the others. Timers of up to a minute (short)
-// and longer ones share a counter. Otherwise one queue could go on after the other has used up its
-// quota, and a timer would overtake one with an earlier deadline.
-func (b *timerBatch[S]) quotaCounter(queue queueID) *int {
+// quota returns the number of timers that a queue may still add to this batch. Timers of up to a
+// minute (short) and longer ones share a quota. Otherwise one queue could go on after the other has
+// used up its quota, and a timer would overtake one with an earlier deadline.
+func (b *timerBatch[S]) quota(queue queueID) *int {
 	if queue == shortTimerQueue {
 		queue = longTimerQueue
 	}
-	return &b.quotaUsedByQueue[queue]
+	return &b.quotaByQueue[queue]
+}
+
+// setQuotas gives each queue its quota for this batch.
+func (b *timerBatch[S]) setQuotas() {
+	for queue := range queueCount {
+		*b.quota(queue) = timersPerBatch
+	}
+	*b.quota(keyExpiryQueue) = keyExpiriesPerBatch
+	for queue, numSet := range b.fsm.schedule.takeNumSet() {
+		*b.quota(queueID(queue)) += numSet
+	}
 }
 
 // skipRestOfQueue makes this batch take no more timers from a queue. It is called when a timer has
 // to wait for a later batch, so that the timers behind it do not overtake it.
-//
-// A batch takes at most timersPerBatch timers from a queue, so the queue's counter is set to that
-// limit. The queues of short and long timers share a counter, and are skipped together. queue must
-// not be keyExpiryQueue, whose limit is higher.
-func (b *timerBatch[S]) skipRestOfQueue(queue queueID) { *b.quotaCounter(queue) = timersPerBatch }
+func (b *timerBatch[S]) skipRestOfQueue(queue queueID) { *b.quota(queue) = 0 }
 
 // popDue removes and returns the next timer of the included queues that was due when the batch
 // began, or nil. The timer is kept in b.poppedTimers, to be queued again if it does not fire.
@@ -246,15 +255,15 @@ func (b *timerBatch[S]) popDue(includesQueue func(queueID) bool) *scheduledTimer
 // proposeEntry proposes data, the log entry that fires a timer, and counts it against the quota of
 // the timer's queue.
 func (b *timerBatch[S]) proposeEntry(scheduled *scheduledTimer, data []byte) {
-	*b.quotaCounter(scheduled.queue)++
+	*b.quota(scheduled.queue)--
 	b.futures = append(b.futures, b.Node.Apply(data, 0))
 }
 
-// proposeKeyExpiries proposes the entries that forget expired keys of CallOnce, up to
-// keyExpiriesPerBatch of them.
+// proposeKeyExpiries proposes the entries that forget expired keys of CallOnce, up to their
+// quota.
 func (b *timerBatch[S]) proposeKeyExpiries() {
 	includesQueue := func(queue queueID) bool {
-		return queue == keyExpiryQueue && *b.quotaCounter(queue) < keyExpiriesPerBatch
+		return queue == keyExpiryQueue && *b.quota(queue) > 0
 	}
 	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
 		b.proposeEntry(scheduled, b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer))
@@ -266,7 +275,7 @@ func (b *timerBatch[S]) proposeKeyExpiries() {
 // that some server may lack.
 func (b *timerBatch[S]) proposeUserTimers() error {
 	includesQueue := func(queue queueID) bool {
-		return queue != keyExpiryQueue && *b.quotaCounter(queue) < timersPerBatch
+		return queue != keyExpiryQueue && *b.quota(queue) > 0
 	}
 	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
 		data := b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer)
@@ -327,7 +336,7 @@ func (b *timerBatch[S]) postponeAfterPanic(scheduled *scheduledTimer, command *c
 	// A timer's first panic counts against no queue's quota, so that many panics cannot push the
 	// healthy timers behind them into the next batch.
 	if scheduled.queue == panicRetryQueue {
-		*b.quotaCounter(panicRetryQueue)++
+		*b.quota(panicRetryQueue)--
 	}
 	scheduled.queue, scheduled.dueAt = panicRetryQueue, b.now+panicRetryInterval
 	if !b.isPanicLogged[command] {

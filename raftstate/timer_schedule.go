@@ -34,6 +34,9 @@ type schedule struct {
 	// are any, the schedule regularly checks whether the wall clock was set forward.
 	numUsingWallClock int
 
+	// numSet counts, for each queue, the timers that entries have set since takeNumSet.
+	numSet [queueCount]int
+
 	byName           map[string]*scheduledTimer
 	wallClockAtZero  time.Time   // Converts the timers' deadlines to monotonic times.
 	wakeup           *time.Timer // The Go timer for the next deadline.
@@ -80,10 +83,20 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 			s.remove(old)
 		}
 		if c.timer != nil {
-			s.add(newScheduledTimer(c.name, c.timer, clocks.now, arrived))
+			added := newScheduledTimer(c.name, c.timer, clocks.now, arrived)
+			s.add(added)
+			s.numSet[added.queue]++
 		}
 	}
 	s.resetWakeup(clocks)
+}
+
+// takeNumSet returns how many timers entries have added to each queue since the last call.
+func (s *schedule) takeNumSet() (numSet [queueCount]int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	numSet, s.numSet = s.numSet, numSet
+	return numSet
 }
 
 // replaceAll replaces this server's schedule with the timers of a snapshot, and resets the Go timer

@@ -190,21 +190,33 @@ func TestBacklogsHoldUpNoTimer(t *testing.T) {
 	}
 }
 
-func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
+// With more clients than a batch's least quota, the timers of only the last few round trips are left.
+func TestTimersFireAsFastAsClientsSetThem(t *testing.T) {
 	need.Slow(t)
-	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
-		r := c.at(c.leader(0))
-		c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)
-		callMany(c, 512, func(client string) (err error) {
-			for i := 0; i < 20 && err == nil; i++ {
-				err = callWithBriefKey(r, fmt.Sprint(client, "/", i), time.Millisecond)
-			}
+	const clients = 2 * keyExpiriesPerBatch
+	for name, set := range map[string]func(*Replica[bank], string) error{
+		"keys": func(r *Replica[bank], name string) error { return callWithBriefKey(r, name, time.Millisecond) },
+		"timers": func(r *Replica[bank], name string) error {
+			_, err := Call(context.Background(), r, plan{Name: name, Delay: time.Millisecond, Add: add{1}})
 			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+				r := c.at(c.leader(0))
+				c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)
+				callMany(c, clients, func(client string) (err error) {
+					for i := 0; i < 12 && err == nil; i++ {
+						err = set(r, fmt.Sprint(client, "/", i))
+					}
+					return err
+				})
+				if left := r.fsm.freeze().Timers.Len(); left > 4*clients {
+					t.Errorf("%d timers are left", left)
+				}
+			})
 		})
-		if left := r.fsm.freeze().Keys.Len(); left > 3*512 {
-			t.Errorf("%d expired keys are left", left)
-		}
-	})
+	}
 }
 
 // The second timer would panic on the state before the first. An unrelated panic comes before both.

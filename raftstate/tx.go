@@ -58,9 +58,10 @@ const maxTimerSize = 64 << 10
 // from the commit. One of the second kind, which includes an entry that arrives over five seconds
 // late, follows a correction of the clock within five seconds. It waits at most five seconds more
 // than the longer of d and a minute, and within that bound is late by the lag of the leader's
-// clock. Any timer is also late by a pause of the process or the machine, and behind a backlog: up
-// to 256 timers fire, and 1,024 keys expire, in a round trip. A server that restarts more than once
-// a minute fires no timer of a minute or more, and no loaded one with a later deadline.
+// clock. Any timer is also late by a pause of the process or the machine, and behind a backlog: in
+// a round trip, up to 256 more timers fire than were set in the one before, and up to 1,024 more
+// keys expire than were added. A server that restarts more than once a minute fires no timer of a
+// minute or more, and no loaded one with a later deadline.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that
