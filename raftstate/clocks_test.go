@@ -178,7 +178,7 @@ func (c *clockLab) checkPending(server int) {
 	const slack = 8 * time.Second
 	leader := c.lives[server]
 	caughtUpFor := time.Since(leader.connected) - settling
-	for name, t := range c.at(server).fsm.freeze().Timers.tree.All {
+	for name, t := range c.at(server).fsm.freeze().Timers.All() {
 		set := c.committed[t.Set]
 		late := time.Since(set.at) - t.Delay
 		switch {

@@ -88,7 +88,7 @@ func liveHeap() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// Snapshot and Digest only keep a pointer, whatever the size of the state. The encoding comes
+// Snapshot and Digest only keep the roots, whatever the size of the state. The encoding comes
 // later, in small pieces, and does not see later commands.
 func TestSnapshotPause(t *testing.T) {
 	f, before := emptyFSM(tableMachine), liveHeap()
@@ -99,7 +99,7 @@ func TestSnapshotPause(t *testing.T) {
 	var snapshot raft.FSMSnapshot
 	var sum func(context.Context) ([]byte, error)
 	pause := func() { snapshot, _ = f.Snapshot(); _, sum = f.Digest() }
-	if allocations := testing.AllocsPerRun(10, pause); allocations > 2 {
+	if allocations := testing.AllocsPerRun(10, pause); allocations > 4 {
 		t.Errorf("a snapshot and a digest make %v allocations while writes wait", allocations)
 	}
 	logTime("pause", pause)

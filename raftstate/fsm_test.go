@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -85,6 +87,39 @@ func TestRejectedCommandChangesNothing(t *testing.T) {
 	f.call(fail{"x"})
 	same(t, f.published.Load().State, bank{Notes: []string{"kept"}})
 	same(t, f.freeze().Timers.Len(), 0)
+}
+
+// The tables change in place, but not under a snapshot, whether that is written meanwhile or later.
+func TestSnapshotKeepsItsTables(t *testing.T) {
+	f, rng := emptyFSM(bankMachine), rand.New(rand.NewPCG(7, 8))
+	var running sync.WaitGroup
+	var checks []func()
+	for seq := range uint64(3000) {
+		name := fmt.Sprint(rng.IntN(500))
+		env := envelope{From: fmt.Sprint(rng.IntN(3)), Seq: seq, Done: seq / 400 * 380, At: seq, Key: fmt.Sprint(rng.Int()), Keep: time.Hour}
+		f.applyNext(bankMachine.entryOf([]any{plan{Name: name, Add: add{1}}, cancel{name}}[rng.IntN(2)], env))
+		if seq%200 != 0 {
+			continue
+		}
+		snapshot, _ := f.Snapshot()
+		written := func() string {
+			var b strings.Builder
+			_ = snapshot.(raft.SnapshotFunc)(&b) // A Builder cannot fail.
+			return b.String()
+		}
+		want := written()
+		check := func() {
+			if written() != want {
+				t.Errorf("the snapshot after call %d has changed", seq)
+			}
+		}
+		running.Go(check)
+		checks = append(checks, check)
+	}
+	running.Wait()
+	for _, check := range checks {
+		check()
+	}
 }
 
 type leak struct{}

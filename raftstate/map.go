@@ -16,13 +16,15 @@ import (
 // strings or integers, and values follow the rules in the package comment.
 //
 // Values are copied on their way in and out, so a changed value must be stored with [Map.Set]. That
-// also holds for a Map within a Map. Get, Set and Delete take logarithmic time.
+// also holds for a Map within a Map. Get, Set and Delete take logarithmic time. A large Map
+// may keep the values that its last few writes have replaced in memory, until further writes.
 //
 // Compare Maps by their contents. [reflect.DeepEqual] also compares their internal layout, which
 // differs between servers.
 type Map[K cmp.Ordered, V any] struct {
-	_    [0]func() // The operator == would compare addresses, so this field forbids it.
-	tree btree.Tree[K, V]
+	_          [0]func() // The operator == would compare addresses, so this field forbids it.
+	valueCodec *codec    // The codec of V, which saves its lookup, or nil.
+	tree       btree.Tree[K, V]
 }
 
 // Len returns the number of keys.
@@ -31,7 +33,7 @@ func (m Map[K, V]) Len() int { return m.tree.Len() }
 // Get returns a copy of the key's value, or the zero value and false if m lacks the key.
 func (m Map[K, V]) Get(key K) (value V, ok bool) {
 	if stored := m.tree.Get(key); stored != nil {
-		return deepCopy(codecFor[V](), *stored), true
+		return deepCopy(m.codec(), *stored), true
 	}
 	return value, false
 }
@@ -40,32 +42,37 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 // contains a pointer, a Go map or an int. The section "Values" of the package comment has the
 // rules.
 func (m *Map[K, V]) Set(key K, value V) {
-	codecFor[V]().deepCopyInPlace(addressableValue(&value))
+	m.valueCodec = m.codec()
+	m.valueCodec.deepCopyInPlace(addressableValue(&value))
 	m.tree.Set(key, &value)
 }
 
 // Delete removes the key, if m has it.
-func (m *Map[K, V]) Delete(key K) { m.tree.Set(key, nil) }
+func (m *Map[K, V]) Delete(key K) {
+	if m.tree.Set(key, nil); m.Len() == 0 {
+		*m = Map[K, V]{}
+	}
+}
 
 // All yields the keys in ascending order, with copies of their values. The loop may change m, and
 // does not see those changes.
 func (m Map[K, V]) All() iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.All(withValueCopies(yield)) }
+	return func(yield func(K, V) bool) { m.tree.All(withValueCopies(m.codec(), yield)) }
 }
 
 // From is like [Map.All], and starts at the first key that is not below the given key.
 func (m Map[K, V]) From(key K) iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.From(key, withValueCopies(yield)) }
+	return func(yield func(K, V) bool) { m.tree.From(key, withValueCopies(m.codec(), yield)) }
 }
 
 // Backward is like [Map.All], in descending order.
 func (m Map[K, V]) Backward() iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.Backward(nil, withValueCopies(yield)) }
+	return func(yield func(K, V) bool) { m.tree.Backward(nil, withValueCopies(m.codec(), yield)) }
 }
 
 // BackwardFrom is like [Map.Backward], and starts at the last key that is not above the given key.
 func (m Map[K, V]) BackwardFrom(key K) iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.Backward(&key, withValueCopies(yield)) }
+	return func(yield func(K, V) bool) { m.tree.Backward(&key, withValueCopies(m.codec(), yield)) }
 }
 
 // String formats m as package fmt formats a Go map.
@@ -87,10 +94,17 @@ func (m *Map[K, V]) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+// codec returns the codec of V.
+func (m *Map[K, V]) codec() *codec {
+	if m.valueCodec != nil {
+		return m.valueCodec
+	}
+	return codecFor[V]()
+}
+
 // withValueCopies wraps yield, so that it gets a deep copy of each value that a Map stores by
 // pointer.
-func withValueCopies[K, V any](yield func(K, V) bool) func(K, *V) bool {
-	c := codecFor[V]()
+func withValueCopies[K, V any](c *codec, yield func(K, V) bool) func(K, *V) bool {
 	return func(key K, value *V) bool { return yield(key, deepCopy(c, *value)) }
 }
 
@@ -123,7 +137,8 @@ func (m *Map[K, V]) encode(e encoder, c *codec) encoder {
 	return e
 }
 
-// decode replaces m with the next JSON object, whose keys must ascend. Errors are recorded in d.
+// decode reads the next JSON object, whose keys must ascend, into m, which must be empty. Errors are
+// recorded in d.
 func (m *Map[K, V]) decode(d decoder, c *codec) decoder {
 	var keys []K
 	var values []*V
@@ -136,6 +151,8 @@ func (m *Map[K, V]) decode(d decoder, c *codec) decoder {
 		}
 		d.readValue(c.elem, addressableValue(values[i]))
 	}
-	m.tree = btree.FromSorted(keys, values)
+	if len(keys) > 0 {
+		m.valueCodec, m.tree = m.codec(), btree.FromSorted(keys, values)
+	}
 	return d
 }

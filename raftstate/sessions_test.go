@@ -47,7 +47,7 @@ func TestRepeatedCall(t *testing.T) {
 	same(t, addOne(f, envelope{From: "a", Seq: 2, Done: 2}), "2")
 	same(t, addOne(f, first), refusedAlreadyReturned)
 	same(t, addOne(f, envelope{From: "a", Seq: 1}), refusedAlreadyReturned)
-	same(t, f.freeze().Calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
+	same(t, f.calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
 }
 
 func TestEvictedSession(t *testing.T) {

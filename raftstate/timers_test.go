@@ -38,7 +38,7 @@ func TestStaleTimerEntries(t *testing.T) {
 	f := emptyFSM(bankMachine)
 	set := func() []byte {
 		f.call(plan{Name: "t", Add: add{1}})
-		return bankMachine.encodeTimerEntry("after:t", f.freeze().Timers.tree.Get("after:t"))
+		return bankMachine.encodeTimerEntry("after:t", f.timers.tree.Get("after:t"))
 	}
 	replaced, current := set(), set()
 	f.applyNext(replaced)
@@ -109,7 +109,7 @@ func checkLease(c *cluster[bank], leader int) {
 	c.t.Helper()
 	mustCall(c, leader, plan{Name: "lease", Delay: time.Second, Add: add{1}})
 	time.Sleep(time.Second + 300*time.Millisecond)
-	if c.at(leader).fsm.freeze().Timers.tree.Get(userTimerPrefix+"lease") != nil {
+	if _, isPending := c.at(leader).fsm.freeze().Timers.Get(userTimerPrefix + "lease"); isPending {
 		c.t.Error("a timer for a second is still pending after 1.3s")
 	}
 }

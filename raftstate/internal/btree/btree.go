@@ -29,10 +29,10 @@ func FromSorted[K cmp.Ordered, V any](keys []K, values []*V) Tree[K, V] {
 }
 
 // Len returns the number of keys.
-func (t Tree[K, V]) Len() int { return t.size }
+func (t *Tree[K, V]) Len() int { return t.size }
 
 // Get returns the key's value, or nil if the tree lacks the key.
-func (t Tree[K, V]) Get(key K) *V {
+func (t *Tree[K, V]) Get(key K) *V {
 	if t.pending.numKeys > 0 {
 		if i, found := t.pending.search(key); found {
 			return t.pending.at(i).value

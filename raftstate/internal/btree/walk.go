@@ -8,17 +8,17 @@ import (
 // This file has the loops over a tree. They merge its pending writes with its leaves.
 
 // All is an iterator over the pairs, in the order of their keys.
-func (t Tree[K, V]) All(yield func(K, *V) bool) { t.walk(nil, false, yield) }
+func (t *Tree[K, V]) All(yield func(K, *V) bool) { t.walk(nil, false, yield) }
 
 // From is like All, and starts at the first key that is not below low.
-func (t Tree[K, V]) From(low K, yield func(K, *V) bool) { t.walk(&low, false, yield) }
+func (t *Tree[K, V]) From(low K, yield func(K, *V) bool) { t.walk(&low, false, yield) }
 
 // Backward yields the pairs in descending order, from the last key that is not above *high, or all
 // pairs if high is nil.
-func (t Tree[K, V]) Backward(high *K, yield func(K, *V) bool) { t.walk(high, true, yield) }
+func (t *Tree[K, V]) Backward(high *K, yield func(K, *V) bool) { t.walk(high, true, yield) }
 
 // First returns the lowest key and its value, which is nil if the tree is empty.
-func (t Tree[K, V]) First() (key K, value *V) {
+func (t *Tree[K, V]) First() (key K, value *V) {
 	for key, value = range t.All {
 		break
 	}
@@ -28,7 +28,7 @@ func (t Tree[K, V]) First() (key K, value *V) {
 // A walker is the state of a loop. Its methods return false once yield has.
 type walker[K cmp.Ordered, V any] struct {
 	step    int // 1 for ascending keys, and -1 for descending ones.
-	pending pendingWrites[K, V]
+	pending *pendingWrites[K, V]
 	next    int // The position of the next pending write, which is out of range if none is left.
 }
 
@@ -37,7 +37,7 @@ func (t *Tree[K, V]) walk(start *K, isBackward bool, yield func(K, *V) bool) {
 	if t.root == nil {
 		return
 	}
-	w := walker[K, V]{step: 1, pending: t.pending}
+	w := walker[K, V]{step: 1, pending: &t.pending}
 	if isBackward {
 		w.step = -1
 	}
@@ -91,32 +91,33 @@ func (w *walker[K, V]) visit(n *node[K, V], start *K, yield func(K, *V) bool) bo
 // visitLeaf is like visit, from the position i of a leaf on.
 func (w *walker[K, V]) visitLeaf(n *node[K, V], i int, yield func(K, *V) bool) bool {
 	keys, values, step := n.keys, n.values, w.step
-	lastKey := keys[len(keys)-1-w.end(len(keys))]
-	// Merge for as long as a pending write falls into the leaf, which is seldom.
-	for 0 <= i && i < len(keys) && w.hasPending() && w.comparePending(lastKey) <= 0 {
-		order := w.comparePending(keys[i])
-		if order > 0 && !yield(keys[i], values[i]) || order <= 0 && !w.yieldPending(yield) {
+	last := len(keys) - 1 - w.end(len(keys))
+	for {
+		// Yield the pairs up to the next pending write, if that falls into the leaf.
+		stop, isReplaced := last+step, false
+		meetsWrite := w.hasPending() && step*cmp.Compare(w.pending.at(w.next).key, keys[last]) <= 0
+		if meetsWrite {
+			stop, isReplaced = slices.BinarySearch(keys, w.pending.at(w.next).key)
+			stop = w.nearest(stop, isReplaced)
+		}
+		for ; i != stop; i += step {
+			if !yield(keys[i], values[i]) {
+				return false
+			}
+		}
+		if !meetsWrite {
+			return true
+		}
+		if !w.yieldPending(yield) {
 			return false
 		}
-		if order >= 0 {
+		if isReplaced {
 			i += step
 		}
 	}
-	for ; 0 <= i && i < len(keys); i += step {
-		if !yield(keys[i], values[i]) {
-			return false
-		}
-	}
-	return true
 }
 
 func (w *walker[K, V]) hasPending() bool { return 0 <= w.next && w.next < int(w.pending.numKeys) }
-
-// comparePending is negative if the loop reaches the next pending write before the key, zero if
-// that write has the key, and otherwise positive.
-func (w *walker[K, V]) comparePending(key K) int {
-	return w.step * cmp.Compare(w.pending.at(w.next).key, key)
-}
 
 // yieldPending passes the next pending write, and yields it unless it is a removal.
 func (w *walker[K, V]) yieldPending(yield func(K, *V) bool) bool {
