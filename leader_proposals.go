@@ -238,6 +238,9 @@ type proposalQueue struct {
 	items []*logFuture
 	bytes int
 
+	// withdrawn is how many of the items are no longer queued, and merely keep their places.
+	withdrawn int
+
 	// share is this Raft group's share of the memory budget of all groups on the host (R40).
 	share budget.Share
 
@@ -387,7 +390,7 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 		return w, nil
 	}
 	q.add(f)
-	hasWoken, expectsMore := len(q.items) == q.enough, len(q.items) < q.lastBatch
+	hasWoken, expectsMore := q.count() == q.enough, q.count() < q.lastBatch
 	if hasWoken && expectsMore {
 		letReadyCallersGoFirst()
 	}
@@ -404,10 +407,13 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 // takes whole time slices in a busy process.
 func letReadyCallersGoFirst() { go func() {}() }
 
+// count returns the number of queued proposals. The caller holds q.mu.
+func (q *proposalQueue) count() int { return len(q.items) - q.withdrawn }
+
 func (q *proposalQueue) isFull() bool { return q.bytes >= queueBytes || q.share.IsFull() }
 
 // admitsMore reports whether the queue has both the memory and the quota for another proposal.
-func (q *proposalQueue) admitsMore() bool { return !q.isFull() && !q.quota.isUsedBy(len(q.items)) }
+func (q *proposalQueue) admitsMore() bool { return !q.isFull() && !q.quota.isUsedBy(q.count()) }
 
 func (q *proposalQueue) add(f *logFuture) {
 	q.items, f.isQueued = append(q.items, f), true
@@ -457,18 +463,26 @@ func (q *proposalQueue) leave(w *waitingProposal) bool {
 
 // remove frees the memory of a proposal whose caller has withdrawn it, if it is still queued.
 // Without a leader or with a blocked FSM, the main loop might not take it for a long time. The
-// effort grows with the number of older proposals, and those tend to be withdrawn first.
+// gaps are closed once they make up half of the queue, so that each costs constant time.
 func (q *proposalQueue) remove(f *logFuture) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !f.isQueued || q.closed != nil {
 		return
 	}
-	copy(q.items[1:], q.items[:slices.Index(q.items, f)])
-	q.items[0], q.items, f.isQueued = nil, q.items[1:], false
 	q.bytes -= logSize(f.log)
+	f.isQueued, f.log.Data = false, nil
+	q.withdrawn++
+	if q.withdrawn >= q.count() {
+		q.closeGaps()
+	}
 	q.share.Hold(q.bytes)
 	q.admit()
+}
+
+// closeGaps drops the items that are no longer queued.
+func (q *proposalQueue) closeGaps() {
+	q.items, q.withdrawn = slices.DeleteFunc(q.items, func(f *logFuture) bool { return !f.isQueued }), 0
 }
 
 // release removes a proposal from the waiting list. It must run in constant time, because hundreds
@@ -502,14 +516,14 @@ func (q *proposalQueue) signal() {
 // has reports whether the given number of proposals is queued, or enough bytes to fill a batch. The
 // bytes do not count if enough is never.
 func (q *proposalQueue) has(enough int) bool {
-	return len(q.items) >= enough || (enough != never && q.bytes >= maxBatchBytes)
+	return q.count() >= enough || (enough != never && q.bytes >= maxBatchBytes)
 }
 
 // len returns the number of queued proposals.
 func (q *proposalQueue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.items)
+	return q.count()
 }
 
 // size returns the bytes of the queued proposals.
@@ -538,6 +552,7 @@ func (q *proposalQueue) takeAtMost(enough, maxCount, maxBytes int) []*logFuture 
 func (q *proposalQueue) takeFitting(maxBytes int) []*logFuture {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.closeGaps()
 	if len(q.items) == 0 || logSize(q.items[0].log) > maxBytes {
 		return nil
 	}
@@ -549,7 +564,7 @@ func (q *proposalQueue) takeFitting(maxBytes int) []*logFuture {
 func (q *proposalQueue) takeWithin(limit *overload.Limit, applied *atomic.Uint64, enough, maxBytes int) []*logFuture {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.quota = quota{applied, limit.Applied(), limit.Room(len(q.items))}
+	q.quota = quota{applied, limit.Applied(), limit.Room(q.count())}
 	q.admit()
 	if q.isMixed && q.has(enough) && q.bytes > maxBytes {
 		q.hasAdvanced = !q.hasAdvanced
@@ -582,14 +597,18 @@ func (q *proposalQueue) dequeue(enough, maxCount, maxBytes int) []*logFuture {
 	if !q.has(enough) {
 		return nil
 	}
-	n, size := 0, 0
-	for n < min(len(q.items), maxCount) {
-		s := logSize(q.items[n].log)
+	n, size, end := 0, 0, 0
+	for ; end < len(q.items) && n < maxCount; end++ {
+		f := q.items[end]
+		if !f.isQueued {
+			continue
+		}
+		s := logSize(f.log)
 		if n > 0 && size+s > maxBytes {
 			break
 		}
 		size += s
-		q.items[n].isQueued = false
+		f.isQueued, q.items[n] = false, f
 		n++
 	}
 	if n == 0 {
@@ -598,11 +617,13 @@ func (q *proposalQueue) dequeue(enough, maxCount, maxBytes int) []*logFuture {
 	q.copier.endBatch()
 	q.lastBatch = n
 	taken := q.items[:n:n]
-	if n == len(q.items) {
+	clear(q.items[n:end])
+	if end == len(q.items) {
 		q.items = nil
 	} else {
-		q.items = q.items[n:]
+		q.items = q.items[end:]
 	}
+	q.withdrawn -= end - n
 	q.bytes -= size
 	q.quota.room -= n
 	q.share.Hold(q.bytes)
@@ -652,13 +673,12 @@ func (q *proposalQueue) refuse(err error) {
 func (q *proposalQueue) failMatching(refusal func(*logFuture) error) {
 	var refused []*logFuture
 	q.mu.Lock()
-	q.items = slices.DeleteFunc(q.items, func(f *logFuture) bool {
-		f.isQueued = refusal(f) == nil
-		if !f.isQueued {
-			refused, q.bytes = append(refused, f), q.bytes-logSize(f.log)
+	for _, f := range q.items {
+		if f.isQueued && refusal(f) != nil {
+			refused, q.bytes, f.isQueued = append(refused, f), q.bytes-logSize(f.log), false
 		}
-		return !f.isQueued
-	})
+	}
+	q.closeGaps()
 	for place := q.waiting.Front(); place != nil; {
 		w := place.Value.(*waitingProposal)
 		place = place.Next()
@@ -698,7 +718,7 @@ func (q *proposalQueue) close(err error) {
 	for len(q.forwarded) > 0 {
 		q.endWait(0, err)
 	}
-	q.items, q.bytes, q.closed = nil, 0, err
+	q.items, q.withdrawn, q.bytes, q.closed = nil, 0, 0, err
 	q.share.Hold(0)
 	q.mu.Unlock()
 	for _, f := range items {

@@ -452,6 +452,30 @@ func TestProposalQueueFreesWithdrawnProposals(t *testing.T) {
 	}
 }
 
+// Withdrawing a proposal moves no others, until the gaps make up half of the queue.
+func TestWithdrawalsCostLinearTime(t *testing.T) {
+	q := newTestQueue()
+	all := make([]*logFuture, 1000)
+	for i := range all {
+		all[i] = proposal("a", 100)
+		q.put(all[i], 0)
+	}
+	moves := 0
+	for i := len(all) - 1; i > 0; i-- {
+		oldest := &q.items[0]
+		q.remove(all[i])
+		if *oldest != all[0] {
+			moves++
+		}
+		if q.len() != i || len(q.items) > 2*i {
+			t.Fatalf("the queue counts %d of %d proposals, in %d places", q.len(), i, len(q.items))
+		}
+	}
+	if moves > 10 {
+		t.Errorf("the oldest proposal was moved %d times", moves)
+	}
+}
+
 // crowdedQueue returns a queue that is full of local proposals, with as many waiting, and a
 // function that forwards a batch to it. Every proposal has 1 MiB.
 func crowdedQueue() (q *proposalQueue, forward func(count int) []*logFuture) {
