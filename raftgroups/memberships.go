@@ -74,7 +74,7 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 	case h.isClosing():
 		return nil, ErrClosed
 	}
-	answers := h.surveyInTime(ctx, addresses)
+	answers := hostcall.Survey(ctx, h.timedCaller(), addresses)
 	left := time.Until(h.openedAt.Add(h.config.Silence / 2))
 	if left > 0 && !slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return a.Err != nil }) {
 		select {
@@ -86,10 +86,9 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 	return h.addCallers(ctx, answers), nil
 }
 
-func (h *Host) surveyInTime(ctx context.Context, addresses []raft.ServerAddress) []hostcall.Answer {
-	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
-	defer cancel()
-	return hostcall.Survey(ctx, h.hostCalls.call, addresses)
+// timedCaller returns a Caller that gives a host Config.Silence to respond.
+func (h *Host) timedCaller() hostcall.Caller {
+	return hostcall.Timed(h.hostCalls.call, h.config.Silence, context.WithTimeout)
 }
 
 // addCallers extends a survey to the leaders of the groups that this host lacks.
@@ -109,7 +108,7 @@ func (h *Host) addCallers(ctx context.Context, answers []hostcall.Answer) []host
 				Err: fmt.Errorf("that host calls this one for the group %q: pass its address", group)})
 		}
 	}
-	return append(answers, h.surveyInTime(ctx, addresses)...)
+	return append(answers, hostcall.Survey(ctx, h.timedCaller(), addresses)...)
 }
 
 // membershipsOf returns the groups that have self as a member, according to the other hosts'

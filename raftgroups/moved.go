@@ -53,15 +53,12 @@ func (h *Host) leaderlessGroups() (groups []string) {
 // searchLeaders looks for the leaders of the given groups, to learn whether the groups have removed
 // this host. It asks this host's peers, then their peers, and so on.
 func (h *Host) searchLeaders(ctx context.Context, groups []string) {
-	call := hostcall.About(groups, h.hostCalls.call)
+	call := hostcall.About(groups, h.timedCaller())
 	next, asked := []raft.ServerAddress{h.network.LocalAddr()}, map[raft.ServerAddress]bool{}
 	for len(next) > 0 && ctx.Err() == nil {
-		// Silence is the time after which a host that does not respond counts as failed.
-		roundCtx, cancel := context.WithTimeout(ctx, h.config.Silence)
 		// Survey collects the descriptions of these hosts, and of the other members of their
 		// groups.
-		answers := hostcall.Survey(roundCtx, call, next)
-		cancel()
+		answers := hostcall.Survey(ctx, call, next)
 		var peers []Peer
 		for _, a := range answers {
 			var status Status

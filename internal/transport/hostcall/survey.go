@@ -23,7 +23,7 @@ type Answer struct {
 
 // Survey asks the hosts at the given addresses to describe themselves. It then asks every other
 // host that is a member of one of their groups. It asks each address once, waits for unresponsive
-// hosts until ctx is done, and returns the answers sorted by address.
+// hosts until call fails, and returns the answers sorted by address.
 func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
 	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
 	ask := func(address raft.ServerAddress) {
@@ -50,16 +50,36 @@ func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (a
 	return all
 }
 
+// laterPageTimeout lets a full page pass a line of half a megabit a second.
+const laterPageTimeout = 10 * time.Second
+
+// Timed returns a Caller that limits the time for each page, so that a description of any length
+// can arrive. timeout applies to the first page, which is short and shows whether the host runs.
+// withTimeout is [context.WithTimeout], or a function like it.
+func Timed(call Caller, timeout time.Duration, withTimeout func(context.Context, time.Duration) (context.Context, context.CancelFunc)) Caller {
+	return func(ctx context.Context, target raft.ServerAddress, req Request) (Page, error) {
+		limit := timeout
+		if len(req.After) > 0 {
+			limit = max(timeout, laterPageTimeout)
+		}
+		ctx, cancel := withTimeout(ctx, limit)
+		defer cancel()
+		return call(ctx, target, req)
+	}
+}
+
 // Ask asks one host to describe itself and all its groups.
 func Ask(ctx context.Context, call Caller, address raft.ServerAddress) Answer {
 	sent := time.Now()
 	first, err := call(ctx, address, Request{Kind: Describe})
 	received := time.Now()
+	var after []byte
 	for page := first; err == nil && page.HasMore; {
-		if len(page.Replicas) == 0 {
-			return Answer{Asked: address, Err: errors.New("the host announced more groups, but sent an empty page")}
+		if len(page.Replicas) == 0 || bytes.Compare(page.Replicas[len(page.Replicas)-1].Group, after) <= 0 {
+			return Answer{Asked: address, Err: errors.New("the host announced more groups, but sent a page without a new one")}
 		}
-		page, err = call(ctx, address, Request{Kind: Describe, After: page.Replicas[len(page.Replicas)-1].Group})
+		after = page.Replicas[len(page.Replicas)-1].Group
+		page, err = call(ctx, address, Request{Kind: Describe, After: after})
 		first.Replicas = append(first.Replicas, page.Replicas...)
 	}
 	if err != nil {
