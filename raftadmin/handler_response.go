@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -37,6 +38,10 @@ func beginJSON(w http.ResponseWriter) {
 
 func serveJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
+	writeJSON(w, value)
+}
+
+func writeJSON(w io.Writer, value any) {
 	e := json.NewEncoder(terminal.NewWriter(new(sync.Mutex), w))
 	e.SetIndent("", "  ")
 	e.Encode(value) // encoding fails only if the client has disconnected

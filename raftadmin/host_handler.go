@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,8 @@ import (
 //	groups/NAME/…     the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
 //	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite
 //
-// The first five routes are public, and reveal the names of the groups.
+// The first five routes are public, and reveal the names of the groups. Concurrent requests share
+// one survey of the hosts, so use one HostHandler for all requests, and don't copy it.
 type HostHandler struct {
 	Host *raftgroups.Host
 
@@ -44,6 +46,11 @@ type HostHandler struct {
 	// drain a host, Authorize is called once for each of that host's groups, and every call must
 	// return nil. If the host has no groups, Authorize is called with the empty name.
 	Authorize func(*http.Request) error
+
+	// Anyone can ask for these, and each takes memory for all groups.
+	page       sharedWork[hostPage]
+	reportJSON sharedWork[[]byte]
+	survey     sharedWork[hostsSurvey]
 }
 
 // ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is
@@ -74,10 +81,10 @@ func (h *HostHandler) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	switch name {
 	case "":
-		servePage(w, hostTemplate, h.newPage(h.report(r.Context())))
+		servePage(w, hostTemplate, h.page.do(r.Context(), func(ctx context.Context) hostPage { return h.newPage(h.report(ctx)) }))
 	case "hosts":
 		beginJSON(w)
-		serveJSON(w, h.report(r.Context()))
+		_, _ = w.Write(h.reportJSON.do(r.Context(), h.encodeReport)) // fails only if the client has disconnected
 	case "status":
 		serveJSON(w, h.Host.Status())
 	case "ready":
@@ -98,6 +105,12 @@ func (h *HostHandler) address() []raft.ServerAddress {
 func (h *HostHandler) report(ctx context.Context) *hostsReport {
 	call, far := h.caller()
 	return collectHosts(ctx, far, call, h.address())
+}
+
+func (h *HostHandler) encodeReport(ctx context.Context) []byte {
+	var encoded bytes.Buffer
+	writeJSON(&encoded, h.report(ctx))
+	return encoded.Bytes()
 }
 
 // caller returns a Caller that uses this host's connections, and the distance that the answers to
@@ -147,8 +160,8 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the body must be a form with id=ID, or with undo=ID", http.StatusBadRequest)
 		return
 	}
-	call, far := h.caller()
-	target, err := h.findHost(r.Context(), far, call, id)
+	survey := h.survey.do(r.Context(), h.surveyHosts)
+	target, err := survey.find(id)
 	if err := h.authorizeAll(r, body, target.Replicas); err != nil {
 		serveError(w, err, http.StatusForbidden)
 		return
@@ -157,23 +170,34 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 		serveError(w, err, http.StatusConflict)
 		return
 	}
-	ctx, cancel := far.withTimeout(r.Context(), statusTimeout)
+	ctx, cancel := survey.far.withTimeout(r.Context(), statusTimeout)
 	defer cancel()
-	respond(w, "The host has accepted the request.", askToDrain(ctx, call, target.Asked, form.Has("undo")))
+	respond(w, "The host has accepted the request.", askToDrain(ctx, survey.call, target.Asked, form.Has("undo")))
 }
 
-// findHost asks all hosts for their status, and returns the answer of the host with the given ID.
-func (h *HostHandler) findHost(ctx context.Context, far *distance, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
+// hostsSurvey has the answers of all hosts, and the means to ask them again.
+type hostsSurvey struct {
+	answers []hostcall.Answer
+	call    hostcall.Caller
+	far     *distance
+}
+
+func (h *HostHandler) surveyHosts(ctx context.Context) hostsSurvey {
+	call, far := h.caller()
 	answers, r := surveyInTime(ctx, far, call, h.address()), new(hostsReport)
 	for _, name := range hostcall.Groups(answers) {
 		r.Groups = append(r.Groups, judgeGroup(name, answersOn(name, answers, nil), time.Now()))
 	}
-	answers = r.withoutOldMachines(answers)
-	i := slices.IndexFunc(answers, func(a hostcall.Answer) bool { return a.ID == id })
+	return hostsSurvey{r.withoutOldMachines(answers), call, far}
+}
+
+// find returns the answer of the host with the given ID.
+func (s hostsSurvey) find(id raft.ServerID) (hostcall.Answer, error) {
+	i := slices.IndexFunc(s.answers, func(a hostcall.Answer) bool { return a.ID == id })
 	if i < 0 {
 		return hostcall.Answer{}, errors.New("no host with that ID answers: see raftctl status")
 	}
-	return answers[i], nil
+	return s.answers[i], nil
 }
 
 // authorizeAll calls Authorize once for each of a host's groups. Each call gets its own reader for
