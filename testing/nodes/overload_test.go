@@ -3,6 +3,8 @@ package nodes
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,4 +100,89 @@ func TestHeldCallersLeaveWithTheLeadership(t *testing.T) {
 			})
 		})
 	}
+}
+
+// proposeInCrowds lets callers on each of the given servers repeat Propose for ten seconds. It
+// returns how many calls have succeeded on each in the second half, and how many have failed at all.
+func proposeInCrowds(t *testing.T, nodes []*node, callers int, timeout time.Duration) (late []atomic.Int64, failed int64) {
+	late = make([]atomic.Int64, len(nodes))
+	var failures atomic.Int64
+	var all sync.WaitGroup
+	began := time.Now()
+	for i := range callers * len(nodes) {
+		all.Go(func() {
+			for time.Since(began) < 10*time.Second {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				_, _, err := nodes[i/callers].Propose(ctx, nil)
+				cancel()
+				if at := time.Since(began); err != nil {
+					failures.Add(1)
+				} else if at > 5*time.Second && at <= 10*time.Second {
+					late[i/callers].Add(1)
+				}
+			}
+		})
+	}
+	all.Wait()
+	return late, failures.Load()
+}
+
+// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets
+// little more work than they wait for, and the servers share most of its rate.
+func TestProposeStaysLevelUnderOverload(t *testing.T) {
+	for name, tt := range map[string]struct {
+		servers int // the followers come first
+		callers int
+		timeout time.Duration
+		mayFail bool
+	}{
+		"one follower":          {1, 400, time.Second, true},
+		"all servers":           {3, 150, time.Second, true},
+		"short deadlines":       {3, 30, 200 * time.Millisecond, true},
+		"patient callers":       {3, 150, time.Hour, false},
+		"a load that just fits": {1, 90, time.Second, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				for _, n := range c.nodes {
+					n.fsm.applyTime = 10 * time.Millisecond
+				}
+				c.must(lead.Apply(nil, 0))
+				c.converge()
+				backlog := make(chan uint64, 1)
+				time.AfterFunc(9*time.Second, func() { backlog <- lead.LastIndex() - lead.AppliedIndex() })
+				late, failed := proposeInCrowds(t, append(followers, lead)[:tt.servers], tt.callers, tt.timeout)
+				if entries := <-backlog; entries > 200 || failed > 0 && !tt.mayFail {
+					t.Errorf("%d entries have waited for the FSM, and %d calls have failed", entries, failed)
+				}
+				for i := range late {
+					if got := late[i].Load(); got < int64(300/tt.servers) {
+						t.Errorf("only %d calls on server %d have succeeded in five seconds", got, i)
+					}
+				}
+			})
+		})
+	}
+}
+
+// syncingJournal needs 300 ms for a batch of any size.
+type syncingJournal struct{ *journal }
+
+func (j syncingJournal) ApplyBatch(entries []*raft.Log) []any {
+	time.Sleep(300 * time.Millisecond)
+	return make([]any, len(entries))
+}
+
+// An FSM whose single commands are slow is not overloaded by those that fit into a batch.
+func TestProposeFillsCostlyBatches(t *testing.T) {
+	opts := smallDelays
+	opts.prepare = func(n *node) { n.user = func(j *journal) raft.FSM { return syncingJournal{j} } }
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		c.must(lead.Apply(nil, 0))
+		if _, failed := proposeInCrowds(t, []*node{lead}, 64, time.Second); failed > 0 {
+			t.Errorf("%d calls have failed", failed)
+		}
+	})
 }
