@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 const ms = time.Millisecond
@@ -93,7 +95,7 @@ func TestGateAdmits(t *testing.T) {
 		"nothing behind too long a backlog":    {100, time.Second, 0},
 		"one call, however short its deadline": {0, ms, 1},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			if got := newTestGate(t, tt.backlog).call(200, tt.timeout).Load(); got != tt.want {
 				t.Errorf("%s: %d calls have passed, want %d", name, got, tt.want)
 			}
@@ -102,7 +104,7 @@ func TestGateAdmits(t *testing.T) {
 }
 
 func TestGateKeepsTimeToSpareAfterAMiss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		g := newTestGate(t, 10)
 		g.call(1, ms)
 		time.Sleep(2 * ms)
@@ -114,7 +116,7 @@ func TestGateKeepsTimeToSpareAfterAMiss(t *testing.T) {
 
 // A call that is set aside holds up nobody, and passes if there is time after all.
 func TestGateSetsCallsAside(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		g := newTestGate(t, 100)
 		hopeful, hopeless, patient := g.call(1, 500*ms), g.call(1, 5*ms), g.call(1, 0)
 		if hopeful.Load() != 0 || patient.Load() != 1 {
@@ -131,7 +133,7 @@ func TestGateSetsCallsAside(t *testing.T) {
 
 // A chunk that hangs holds calls back, until the node stops.
 func TestGateNoticesAHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		g, stopping := newTestGate(t, 1), make(chan struct{})
 		g.BeginChunk(1)
 		time.Sleep(time.Minute)
