@@ -94,3 +94,29 @@ func TestMapCopiesAgainstGoMaps(t *testing.T) {
 		}
 	}
 }
+
+// A service's tests may compare states with reflect.DeepEqual, as testify's Equal does.
+func TestSmallMapsAreDeeplyEqualAfterTheSameWrites(t *testing.T) {
+	build := func(size int64) (m Map[int64, int64]) {
+		for key := range size + 1 {
+			m.Set(key, key)
+		}
+		m.Delete(0)
+		return m
+	}
+	for _, size := range []int64{0, 2, 30, 100} {
+		same(t, build(size), build(size))
+	}
+}
+
+// A command must not be able to tell a restored Map of one node from the original.
+func TestTinyMapIsDeeplyEqualAfterRestore(t *testing.T) {
+	var lists Map[string, []int64]
+	for _, key := range []string{"c", "a", "b"} {
+		lists.Set(key, []int64{1})
+	}
+	original, restored := emptyFSM(bankMachine), emptyFSM(bankMachine)
+	original.published.Store(&view[bank]{State: bank{Lists: lists}})
+	must(t, restored.restore(original.snapshot()))
+	same(t, restored.published.Load().State.Lists, lists)
+}

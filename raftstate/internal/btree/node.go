@@ -41,7 +41,7 @@ func (n *node[K, V]) capacity() int { return cap(n.values) + cap(n.children) }
 // writable returns n if owner may change it, and it has room for so many extra values or children.
 // Otherwise it returns such a copy. To change the keys, use ownKeys too.
 func (n *node[K, V]) writable(owner Owner, extra int) *node[K, V] {
-	if n.owner == owner && len(n.keys)+extra <= n.capacity() {
+	if n.owner == owner && owner != noOwner && len(n.keys)+extra <= n.capacity() {
 		return n
 	}
 	copied := n.part(0, len(n.keys), extra)

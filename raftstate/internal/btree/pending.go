@@ -84,7 +84,7 @@ func (p *pendingWrites[K, V]) add(w write[K, V]) {
 // Set gives the key the value, or removes the key if the value is nil. It changes no copy of t.
 func (t *Tree[K, V]) Set(key K, value *V) {
 	if t.size < minSizeForPending {
-		t.Put(NewOwner(), key, value)
+		t.Put(noOwner, key, value)
 		return
 	}
 	switch hasKey := t.Get(key) != nil; {

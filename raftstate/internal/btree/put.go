@@ -8,6 +8,10 @@ import (
 // An Owner may change in place the nodes that it has created. It must come from NewOwner.
 type Owner uint64
 
+// noOwner owns no node, not even those that it has created. It suffices for a single write, which
+// changes no node twice, and leaves no mark by which reflect.DeepEqual could tell equal trees apart.
+const noOwner Owner = 0
+
 var lastOwner atomic.Uint64
 
 // NewOwner returns an Owner that has no nodes yet.
