@@ -98,6 +98,8 @@ func (p *timerProposer[S]) fireDueTimers() {
 			changed = nil // A change of the schedule does not end the pause.
 			retry = time.After(pause)
 			pause = min(2*pause, maxRetryPause)
+		} else {
+			p.fsm.schedule.takeNumSet() // A follower may wait here for days, and saves up no quota.
 		}
 		select {
 		case <-changed:

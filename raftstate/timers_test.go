@@ -219,6 +219,21 @@ func TestTimersFireAsFastAsClientsSetThem(t *testing.T) {
 	}
 }
 
+// A timer whose command panics stays due on the followers. The timers that are set meanwhile must not
+// add up to a quota with which a new leader would put a whole backlog into its first batch.
+func TestFollowerSavesUpNoQuota(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		leader := c.leader(0)
+		mustCall(c, leader, plan{Name: "panics", Divide: true})
+		time.Sleep(10 * time.Second)
+		for range 10 {
+			mustCall(c, leader, plan{Name: "lease", Delay: time.Hour, Add: add{1}})
+		}
+		time.Sleep(time.Second)
+		same(t, c.at(leader+1).fsm.schedule.takeNumSet(), [queueCount]int{})
+	})
+}
+
 // The second timer would panic on the state before the first. An unrelated panic comes before both.
 func TestTimerThatNeedsAnEarlierOneKeepsItsPlace(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
