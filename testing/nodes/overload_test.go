@@ -186,3 +186,57 @@ func TestProposeFillsCostlyBatches(t *testing.T) {
 		}
 	})
 }
+
+// timedJournal takes as long for a command as the command says.
+type timedJournal struct{ *journal }
+
+func (timedJournal) Apply(e *raft.Log) any {
+	d, _ := time.ParseDuration(string(e.Data))
+	time.Sleep(d)
+	return nil
+}
+
+// Slow commands of the past don't fail quick ones, although each round trip shows only a few of those.
+func TestProposeRecoversFromSlowCommands(t *testing.T) {
+	opts := options{latency: 20 * time.Millisecond, sync: time.Millisecond}
+	opts.prepare = func(n *node) { n.user = func(j *journal) raft.FSM { return timedJournal{j} } }
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("3s", "3s")
+		time.Sleep(time.Minute)
+		if _, failed := proposeInCrowds(t, followers[:1], 50, time.Second); failed > 0 {
+			t.Errorf("%d calls have failed", failed)
+		}
+	})
+}
+
+// slowingJournal needs as long for a batch of any size as sync says.
+type slowingJournal struct {
+	*journal
+	sync *atomic.Int64
+}
+
+func (j slowingJournal) ApplyBatch(entries []*raft.Log) []any {
+	time.Sleep(time.Duration(j.sync.Load()))
+	return make([]any, len(entries))
+}
+
+// Batches still fill up if the FSM's disk was quick at first.
+func TestProposeFillsBatchesThatTurnCostly(t *testing.T) {
+	opts, syncTime := smallDelays, new(atomic.Int64)
+	opts.prepare = func(n *node) { n.user = func(j *journal) raft.FSM { return slowingJournal{j, syncTime} } }
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		syncTime.Store(int64(2 * time.Millisecond))
+		c.must(lead.Apply(nil, 0))
+		for range 10 {
+			lead.Apply(nil, 0)
+		}
+		c.must(lead.Barrier(0))
+		syncTime.Store(int64(300 * time.Millisecond))
+		proposeInCrowds(t, []*node{lead}, 1, time.Second)
+		if _, failed := proposeInCrowds(t, []*node{lead}, 50, time.Second); failed > 0 {
+			t.Errorf("%d calls have failed", failed)
+		}
+	})
+}

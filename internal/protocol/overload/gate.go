@@ -126,7 +126,7 @@ func (g *Gate) noteEnd(ctx context.Context) {
 func (g *Gate) BeginChunk(commands int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.speed.begin(time.Now(), commands)
+	g.speed.begin(time.Now(), commands, g.mayHaveWaiters.Load())
 }
 
 // EndChunk records that the FSM is done with those entries.

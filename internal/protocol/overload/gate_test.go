@@ -33,7 +33,7 @@ func TestSpeed(t *testing.T) {
 	} {
 		s, now := speed{batch: tt.batch}, time.Now()
 		for _, c := range tt.chunks {
-			s.begin(now, c.commands)
+			s.begin(now, c.commands, false)
 			now = now.Add(c.took)
 			s.end(now)
 		}

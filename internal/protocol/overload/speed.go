@@ -40,18 +40,30 @@ type speed struct {
 
 	running int // the commands of the chunk that is being applied
 	began   time.Time
+	ended   time.Time
+	starved time.Duration // how long the FSM was idle before that chunk, if calls were held back
 }
 
 func (s *speed) isMeasured() bool { return s.quickest.chunks > 0 }
 
-func (s *speed) begin(now time.Time, commands int) { s.running, s.began = commands, now }
+// begin starts to time a chunk. isHolding is whether the gate holds calls back.
+func (s *speed) begin(now time.Time, commands int, isHolding bool) {
+	s.running, s.began, s.starved = commands, now, 0
+	if isHolding {
+		s.starved = now.Sub(s.ended)
+	}
+}
 
 func (s *speed) end(now time.Time) {
 	if s.running == 0 {
 		return
 	}
 	chunk, pause := sample{1, float64(s.running), now.Sub(s.began)}, s.pause
-	s.running, s.pause = 0, sample{}
+	s.running, s.pause, s.ended = 0, sample{}, now
+	if pause.chunks > 0 && chunk.took >= longChunk {
+		// The FSM has turned slow, so its earlier chunks say nothing about the overhead either.
+		s.average, s.quickest, s.overhead, s.isKnown = pause, pause, 0, false
+	}
 	if !s.isMeasured() || chunk.took < s.quickest.took {
 		s.quickest = chunk
 	}
@@ -59,14 +71,15 @@ func (s *speed) end(now time.Time) {
 	if chunk.took >= longChunk {
 		isIsolated := now.Sub(s.longAt) > pauseInterval+chunk.took
 		s.longAt = now
-		if pause.chunks > 0 {
-			s.average = pause // the FSM has turned slow
-		} else if isIsolated {
+		if isIsolated && pause.chunks == 0 {
 			s.pause = chunk
 			return
 		}
 	}
 	a, kept := s.average, max(0, 1-max(chunk.commands/averagedCommands, float64(chunk.took)/float64(averagedWork)))
+	if s.starved > chunk.took {
+		kept /= 2 // the estimate is too high, and lets too few commands pass to correct it soon
+	}
 	s.average = sample{kept*a.chunks + 1, kept*a.commands + chunk.commands, scale(a.took, kept) + chunk.took}
 	s.measureOverhead()
 }
