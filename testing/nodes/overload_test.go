@@ -240,3 +240,27 @@ func TestProposeFillsBatchesThatTurnCostly(t *testing.T) {
 		}
 	})
 }
+
+// A server is often removed because its FSM hangs. The calls that it holds back must learn of that.
+func TestRemovalEndsHeldCalls(t *testing.T) {
+	opts := smallDelays
+	opts.config = func(conf *raft.Config) { conf.ShutdownOnRemove = false }
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		hung := followers[0]
+		lead.apply("a")
+		c.converge()
+		hung.fsm.apply.Hold()
+		defer hung.fsm.apply.Release()
+		lead.apply("b")
+		time.Sleep(time.Minute)
+		time.AfterFunc(time.Second, func() { lead.RemoveServer(hung.id, 0, 0) })
+		for _, when := range []string{"before", "after"} {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			if _, _, err := hung.Propose(ctx, nil); !errors.Is(err, raft.ErrRemoved) {
+				t.Errorf("a call from %s the removal returns %v, want ErrRemoved", when, err)
+			}
+			cancel()
+		}
+	})
+}

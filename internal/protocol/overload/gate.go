@@ -36,6 +36,7 @@ type Gate struct {
 	indexes func() (applied, last uint64)
 
 	mayHaveWaiters atomic.Bool
+	isOpen         atomic.Bool // see SetOpen
 
 	mu       sync.Mutex
 	speed    speed
@@ -146,6 +147,15 @@ func (g *Gate) Progress() {
 	}
 }
 
+// SetOpen lets all calls pass for as long as isOpen is true. It is for a server that refuses them
+// anyway, so that they need not wait for the FSM to learn that.
+func (g *Gate) SetOpen(isOpen bool) {
+	if g.isOpen.Load() != isOpen {
+		g.isOpen.Store(isOpen)
+		g.Progress()
+	}
+}
+
 // admit lets waiting calls pass while there is room: first the line, then those set aside.
 func (g *Gate) admit() {
 	if !g.mayHaveWaiters.Load() {
@@ -197,6 +207,9 @@ func (g *Gate) load(now time.Time) load {
 	applied, last := g.indexes()
 	unlogged := min(above(last, g.expected), g.admitted)
 	g.expected = last + uint64(unlogged)
+	if g.isOpen.Load() {
+		return load{now: now}
+	}
 	return load{now, g.speed.perCommand(now), above(applied, last), unlogged, g.admitted}
 }
 
