@@ -264,3 +264,35 @@ func TestRemovalEndsHeldCalls(t *testing.T) {
 		}
 	})
 }
+
+// One missed deadline does not fail the later calls of a distant follower, which use half of the FSM's time.
+func TestOneMissedDeadlineFailsNoOtherCall(t *testing.T) {
+	bubble(t, options{latency: 150 * time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		for _, n := range c.nodes {
+			n.fsm.applyTime = 5 * time.Millisecond
+		}
+		lead.apply("a")
+		c.converge()
+		var failed atomic.Int64
+		var all sync.WaitGroup
+		for i := range 1000 {
+			timeout := time.Second
+			if i == 300 {
+				timeout = time.Millisecond
+			}
+			all.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				if _, _, err := followers[0].Propose(ctx, nil); err != nil {
+					failed.Add(1)
+				}
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		all.Wait()
+		if failed.Load() != 1 {
+			t.Errorf("%d calls have failed, want 1", failed.Load())
+		}
+	})
+}

@@ -30,7 +30,7 @@ const (
 // for the other servers.
 //
 // A call that the FSM would not reach before its deadline is set aside. It passes only if there
-// turns out to be time after all. Once callers miss their deadlines, the reserve counts here too.
+// turns out to be time after all. Once a busy FSM misses deadlines, the reserve counts here too.
 // Otherwise each call would pass with no time to spare, and the least delay would fail them all.
 type Gate struct {
 	indexes func() (applied, last uint64)
@@ -43,6 +43,7 @@ type Gate struct {
 	admitted int       // the calls that have passed, and have not returned
 	expected uint64    // the log's last index once those calls are in it
 	missedAt time.Time // when a call last returned after its deadline
+	idledAt  time.Time // when the FSM last ended a rest that showed no overload
 	line     list.List // of *waiter, in the order of arrival
 	aside    byDeadline
 }
@@ -127,7 +128,13 @@ func (g *Gate) noteEnd(ctx context.Context) {
 func (g *Gate) BeginChunk(commands int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.speed.begin(time.Now(), commands, g.mayHaveWaiters.Load())
+	now := time.Now()
+	g.speed.begin(now, commands, g.mayHaveWaiters.Load())
+	// If the FSM idles and most calls pass, there is no overload. The reserve would make calls miss their
+	// deadlines, and so keep itself in force for good.
+	if now.Sub(g.speed.ended) > g.speed.perCommand(now) && g.line.Len()+len(g.aside) < g.admitted {
+		g.idledAt = now
+	}
 }
 
 // EndChunk records that the FSM is done with those entries.
@@ -245,7 +252,7 @@ func (g *Gate) hasRoom(l load) bool {
 // always gets it, since it may be quicker than the last ones.
 func (g *Gate) isInTime(l load, deadline time.Time) bool {
 	ahead := l.ahead()
-	if l.now.Sub(g.missedAt) < maxWork {
+	if l.now.Sub(g.missedAt) < maxWork && l.now.Sub(g.idledAt) > maxWork/2 {
 		l.unlogged = min(l.unlogged, l.logged) // or the way to a distant leader would leave the FSM idle
 		ahead += l.reserve()
 	}
