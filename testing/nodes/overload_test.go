@@ -223,22 +223,24 @@ func (j slowingJournal) ApplyBatch(entries []*raft.Log) []any {
 
 // Batches still fill up if the FSM's disk was quick at first.
 func TestProposeFillsBatchesThatTurnCostly(t *testing.T) {
-	opts, syncTime := smallDelays, new(atomic.Int64)
-	opts.prepare = func(n *node) { n.user = func(j *journal) raft.FSM { return slowingJournal{j, syncTime} } }
-	bubble(t, opts, func(t *testing.T, c *cluster) {
-		lead := c.leader()
-		syncTime.Store(int64(2 * time.Millisecond))
-		c.must(lead.Apply(nil, 0))
-		for range 10 {
-			lead.Apply(nil, 0)
-		}
-		c.must(lead.Barrier(0))
-		syncTime.Store(int64(300 * time.Millisecond))
-		proposeInCrowds(t, []*node{lead}, 1, time.Second)
-		if _, failed := proposeInCrowds(t, []*node{lead}, 50, time.Second); failed > 0 {
-			t.Errorf("%d calls have failed", failed)
-		}
-	})
+	for _, slow := range []time.Duration{10 * time.Millisecond, 30 * time.Millisecond, 300 * time.Millisecond} {
+		opts, syncTime := smallDelays, new(atomic.Int64)
+		opts.prepare = func(n *node) { n.user = func(j *journal) raft.FSM { return slowingJournal{j, syncTime} } }
+		bubble(t, opts, func(t *testing.T, c *cluster) {
+			lead := c.leader()
+			syncTime.Store(int64(2 * time.Millisecond))
+			c.must(lead.Apply(nil, 0))
+			for range 10 {
+				lead.Apply(nil, 0)
+			}
+			c.must(lead.Barrier(0))
+			syncTime.Store(int64(slow))
+			proposeInCrowds(t, []*node{lead}, 1, time.Second)
+			if _, failed := proposeInCrowds(t, []*node{lead}, 50, slow*10/3); failed > 0 {
+				t.Errorf("with syncs of %v, %d calls have failed", slow, failed)
+			}
+		})
+	}
 }
 
 // A server is often removed because its FSM hangs. The calls that it holds back must learn of that.

@@ -31,7 +31,8 @@ type speed struct {
 	longAt time.Time // when the last long chunk ended
 
 	// overhead is what a batch costs however few commands it has, as when the FSM syncs a disk. It
-	// shows once the average chunk is larger than the quickest.
+	// shows once the average chunk is larger than the quickest. Any later chunk that is as small
+	// replaces that one, since the disk may have turned slow.
 	overhead time.Duration
 	quickest sample
 
@@ -64,7 +65,7 @@ func (s *speed) end(now time.Time) {
 		// The FSM has turned slow, so its earlier chunks say nothing about the overhead either.
 		s.average, s.quickest, s.overhead, s.isKnown = pause, pause, 0, false
 	}
-	if !s.isMeasured() || chunk.took < s.quickest.took {
+	if !s.isMeasured() || chunk.took < s.quickest.took || chunk.commands <= s.quickest.commands {
 		s.quickest = chunk
 	}
 	s.isKnown = s.isKnown || 2*chunk.commands >= float64(min(s.batch, probingCalls))
