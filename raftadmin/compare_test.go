@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"html"
 	"net/http"
 	"net/url"
 	"path/filepath"
@@ -101,7 +102,7 @@ func TestGuardsOnHosts(t *testing.T) {
 	s.await("status @n1", 1, "has failed in 1 group", "The group b has stopped on n3: "+cause, "halted at entry")
 	s.await("status URL/n2", 1, cause)
 	s.await("compare -group b @n1", 1, "n1 and n2 have the same state", "n3 was not compared")
-	expectPage("n3", "", 200, cause)
+	expectPage("n3", "", 200, html.EscapeString(cause))
 	expectPage("n3", "groups/b/status", http.StatusNotFound, cause)
 	expectPage("n3", "metrics", 200, "\nraft_store_failed 1\n")
 
