@@ -1,5 +1,4 @@
-// Package overload decides how many more commands are admitted while an FSM is slow. A leader's
-// [Limit] applies to all commands. Calls of Propose first pass their server's stricter [Gate].
+// Package overload decides how many more commands a leader admits while its FSM is slow.
 //
 // A limit in bytes admits hundreds of thousands of small commands. A slow FSM then works on them
 // long after their callers have gone. So the leader also limits their number, in a way that never
