@@ -19,8 +19,8 @@ import (
 //
 //  1. A server refuses its vote to a log that ends before a commit index that it has heard. That
 //     includes its own log. It forgets the index when it restarts, or when it has seen that no
-//     voter's log reaches it, as after a service in memory has restarted too quickly. A server
-//     without a configuration could never see that, and so is exempt.
+//     voter's log reaches it, as after a service in memory has restarted too quickly. It knows the
+//     voters only from its own configuration, which may be old. A server without one is exempt.
 //  2. A candidate that is recovered, or needs the pre-vote of an empty voter, lets a voter that
 //     refuses it go first for a few seconds.
 //
