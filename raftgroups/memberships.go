@@ -73,6 +73,8 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 		return nil, errors.New("pass the address of another host")
 	case h.isClosing():
 		return nil, ErrClosed
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
 	}
 	answers := hostcall.Survey(ctx, h.timedCaller(), addresses)
 	left := time.Until(h.openedAt.Add(h.config.Silence / 2))
