@@ -214,6 +214,9 @@ func TestTimersFireAsFastAsClientsSetThem(t *testing.T) {
 				if left := r.fsm.freeze().Timers.Len(); left > 4*clients {
 					t.Errorf("%d timers are left", left)
 				}
+				if left := r.fsm.freeze().Keys.Len(); left > 3*clients {
+					t.Errorf("%d expired keys are left", left)
+				}
 			})
 		})
 	}
