@@ -1,6 +1,9 @@
 package raft
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestHeardCommitFollowsTheLeader(t *testing.T) {
 	for _, tt := range []struct {
@@ -35,6 +38,19 @@ func TestServerWithoutAConfigurationVotesDespiteAHeardCommit(t *testing.T) {
 		nil, func(resp any, _ error) { isGranted = resp.(*RequestVoteResponse).Granted })
 	if s.run(nil); n.raft.lostDiskGuard.heard.index != 300 || !isGranted {
 		t.Errorf("with the heard commit index %d, the vote is granted: %t", n.raft.lostDiskGuard.heard.index, isGranted)
+	}
+}
+
+// A server that is being refilled may list only itself, and then sets that configuration aside (R43).
+func TestSoleVoterInDoubtRefusesALogThatMissesAHeardCommit(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "1"})
+	n := s.node("n1").raft
+	n.soleVoterGuard.campaignDelay, n.historyGuard.lastIndexAtStart = time.Second, n.log.last.index
+	n.lostDiskGuard.heard = heardCommit{index: 300, term: 2}
+	candidate := voteRequest{from: serverRef{"n2", "addr-n2"}, term: 3, last: entryID{299, 2}}
+	if v := n.voterState(); len(v.config.Servers) > 0 || v.reasonToRejectLog(candidate) == "" {
+		t.Errorf("with the voters %v, the reason to refuse the short log is %q", v.config.Servers, v.reasonToRejectLog(candidate))
 	}
 }
 
