@@ -1305,7 +1305,7 @@ var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
 	for _, v := range []any{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmHangCheck{}, overload.Limit{}, quota{},
-		&telemetry{}, &totals.Totals{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
+		overload.Gate{}, &telemetry{}, &totals.Totals{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, jobs.Periods{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true

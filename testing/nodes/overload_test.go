@@ -1,8 +1,12 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,4 +102,182 @@ func TestHeldCallersLeaveWithTheLeadership(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A rush repeats Propose on some servers, of which the followers come first.
+type rush struct {
+	servers, callers int // callers is for each server
+	timeout          time.Duration
+	latency          time.Duration
+
+	cost    func(index uint64) time.Duration // of a call of the FSM
+	batches bool
+}
+
+func each(d time.Duration) func(uint64) time.Duration { return func(uint64) time.Duration { return d } }
+
+// oneInTen makes a tenth of the commands take d, and the others no time.
+func oneInTen(d time.Duration) func(uint64) time.Duration {
+	return func(index uint64) time.Duration {
+		if (index*0x9E3779B97F4A7C15>>33)%10 == 0 {
+			return d
+		}
+		return 0
+	}
+}
+
+// oneStall makes the hundredth entry take d, and the others no time.
+func oneStall(d time.Duration) func(uint64) time.Duration {
+	return func(index uint64) time.Duration {
+		if index == 100 {
+			return d
+		}
+		return 0
+	}
+}
+
+type costlyFSM struct {
+	*journal
+	cost func(index uint64) time.Duration
+}
+
+func (f costlyFSM) Apply(e *raft.Log) any {
+	time.Sleep(f.cost(e.Index))
+	return nil
+}
+
+type costlyBatchingFSM struct{ costlyFSM }
+
+func (f costlyBatchingFSM) ApplyBatch(entries []*raft.Log) []any {
+	time.Sleep(f.cost(entries[0].Index))
+	return make([]any, len(entries))
+}
+
+type rushResult struct {
+	perSecond   []int         // the successes on each server, in the second half
+	backlog     uint64        // the most entries that have waited for the FSM in the second half
+	lastFailure time.Duration // 0 if no call has failed
+}
+
+func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
+	opts := options{latency: cmp.Or(r.latency, time.Millisecond), sync: time.Millisecond}
+	opts.prepare = func(n *node) {
+		n.user = func(j *journal) raft.FSM {
+			if r.batches {
+				return costlyBatchingFSM{costlyFSM{j, r.cost}}
+			}
+			return costlyFSM{j, r.cost}
+		}
+	}
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		nodes, late := append(followers, lead)[:r.servers], make([]atomic.Int64, r.servers)
+		var lastFailure atomic.Int64
+		var all sync.WaitGroup
+		began := time.Now()
+		for i := range r.callers * r.servers {
+			all.Go(func() {
+				for time.Since(began) < span {
+					ctx, cancel := context.WithTimeout(t.Context(), r.timeout)
+					_, _, err := nodes[i/r.callers].Propose(ctx, nil)
+					cancel()
+					if at := time.Since(began); err != nil {
+						lastFailure.Store(int64(at))
+					} else if span/2 < at && at <= span {
+						late[i/r.callers].Add(1)
+					}
+				}
+			})
+		}
+		for time.Sleep(span / 2); time.Since(began) < span; time.Sleep(span / 200) {
+			res.backlog = max(res.backlog, lead.LastIndex()-lead.AppliedIndex())
+		}
+		all.Wait()
+		res.lastFailure = time.Duration(lastFailure.Load())
+		for i := range late {
+			res.perSecond = append(res.perSecond, int(2*time.Duration(late[i].Load())*time.Second/span))
+		}
+	})
+	t.Logf("%+v", res)
+	return res
+}
+
+// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets at
+// most two seconds of work, and the servers share over half of its rate.
+func TestProposeStaysLevelUnderOverload(t *testing.T) {
+	const ms = time.Millisecond
+	for name, r := range map[string]rush{
+		"one follower":    {servers: 1, callers: 400, timeout: time.Second, cost: each(10 * ms)},
+		"all servers":     {servers: 3, callers: 150, timeout: time.Second, cost: each(10 * ms)},
+		"short deadlines": {servers: 3, callers: 30, timeout: 200 * ms, cost: each(10 * ms)},
+		"long deadlines":  {servers: 1, callers: 800, timeout: 5 * time.Second, cost: each(10 * ms)},
+		"patient callers": {servers: 3, callers: 150, timeout: time.Hour, cost: each(10 * ms)},
+		"at a distance":   {servers: 3, callers: 150, timeout: time.Second, cost: each(10 * ms), latency: 40 * ms},
+		"mixed costs":     {servers: 1, callers: 400, timeout: time.Second, cost: oneInTen(100 * ms)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			res, sum := r.play(t, 40*time.Second), 0
+			for _, rate := range res.perSecond {
+				sum += rate
+			}
+			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) < 4 {
+				t.Errorf("%d entries have waited for the FSM, and the servers had %v successes a second", res.backlog, res.perSecond)
+			}
+			if r.timeout == time.Hour && res.lastFailure > 0 {
+				t.Error("a patient caller has failed")
+			}
+		})
+	}
+}
+
+// An FSM that keeps up is not taken for overloaded, whatever a single call of it takes.
+func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct {
+		rush
+		failsUntil time.Duration
+		perSecond  int
+	}{
+		"a load that just fits": {rush{servers: 1, callers: 90, timeout: time.Second, cost: each(10 * ms)}, 0, 95},
+		"costly batches":        {rush{servers: 1, callers: 64, timeout: time.Second, cost: each(300 * ms), batches: true}, 0, 100},
+		"very costly batches":   {rush{servers: 1, callers: 400, timeout: time.Hour, cost: each(1500 * ms), batches: true}, 0, 32},
+		"a cold distant server": {rush{servers: 1, callers: 300, timeout: 400 * ms, cost: each(0), latency: 40 * ms}, 0, 1000},
+		"a stall":               {rush{servers: 1, callers: 50, timeout: time.Second, cost: oneStall(3 * time.Second), latency: 20 * ms}, 3500 * ms, 300},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if res := tt.play(t, 20*time.Second); res.lastFailure > tt.failsUntil || res.perSecond[0] < tt.perSecond {
+				t.Errorf("a call has failed after %v, and %d have succeeded a second", res.lastFailure, res.perSecond[0])
+			}
+		})
+	}
+}
+
+// A call that is held back has no effect, and a later one learns of a removal.
+func TestProposeIsHeldBackBehindAHungFSM(t *testing.T) {
+	opts := smallDelays
+	opts.config = func(c *raft.Config) { c.ShutdownOnRemove = false }
+	bubble(t, opts, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		n := followers[0]
+		propose := func(timeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			_, _, err := n.Propose(ctx, nil)
+			return err
+		}
+		n.fsm.apply.Hold()
+		defer n.fsm.apply.Release()
+		if err := propose(time.Second); errors.Is(err, raft.ErrNoEffect) {
+			t.Fatalf("the first call returns %v", err)
+		}
+		last := lead.LastIndex()
+		if err := propose(time.Second); !errors.Is(err, raft.ErrNoEffect) || !errors.Is(err, context.DeadlineExceeded) || lead.LastIndex() != last {
+			t.Errorf("the second call returns %v, and has appended %d entries", err, lead.LastIndex()-last)
+		}
+		c.must(lead.RemoveServer(n.id, 0, 0))
+		time.Sleep(5 * time.Second)
+		if err := propose(time.Second); !errors.Is(err, raft.ErrRemoved) {
+			t.Errorf("after the removal, a call returns %v", err)
+		}
+	})
 }

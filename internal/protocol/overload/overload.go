@@ -1,4 +1,5 @@
-// Package overload decides how many more commands a leader admits while its FSM is slow.
+// Package overload decides how many more commands are admitted while an FSM is slow. A leader's
+// [Limit] applies to all commands. Calls of Propose first pass their server's stricter [Gate].
 //
 // A limit in bytes admits hundreds of thousands of small commands. A slow FSM then works on them
 // long after their callers have gone. So the leader also limits their number, in a way that never
