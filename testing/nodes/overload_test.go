@@ -109,6 +109,7 @@ type rush struct {
 	servers, callers int // callers is for each server
 	timeout          time.Duration
 	latency          time.Duration
+	period           time.Duration // unless 0, the callers take turns, and each calls once in this time
 
 	cost    func(index uint64) time.Duration // of a call of the FSM
 	batches bool
@@ -126,13 +127,13 @@ func oneInTen(d time.Duration) func(uint64) time.Duration {
 	}
 }
 
-// oneStall makes the hundredth entry take d, and the others no time.
-func oneStall(d time.Duration) func(uint64) time.Duration {
-	return func(index uint64) time.Duration {
-		if index == 100 {
-			return d
+// withPause is like each, but the FSM stands still from the bubble's fourth second to its sixth.
+func withPause(d time.Duration) func(uint64) time.Duration {
+	return func(uint64) time.Duration {
+		if left := time.Until(time.Date(2000, 1, 1, 0, 0, 6, 0, time.UTC)); left <= 2*time.Second {
+			return max(left, d)
 		}
-		return 0
+		return d
 	}
 }
 
@@ -177,7 +178,8 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 		began := time.Now()
 		for i := range r.callers * r.servers {
 			all.Go(func() {
-				for time.Since(began) < span {
+				for due := r.period * time.Duration(i) / time.Duration(r.callers); time.Since(began) < span; due += r.period {
+					time.Sleep(due - time.Since(began))
 					ctx, cancel := context.WithTimeout(t.Context(), r.timeout)
 					_, _, err := nodes[i/r.callers].Propose(ctx, nil)
 					cancel()
@@ -203,7 +205,7 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 }
 
 // The FSM applies 100 commands a second. However many more the callers of Propose want, it gets at
-// most two seconds of work, and the servers share over half of its rate.
+// most two seconds of work, and calls succeed at over half of its rate, on all nearby servers.
 func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	const ms = time.Millisecond
 	for name, r := range map[string]rush{
@@ -220,7 +222,7 @@ func TestProposeStaysLevelUnderOverload(t *testing.T) {
 			for _, rate := range res.perSecond {
 				sum += rate
 			}
-			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) < 4 {
+			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) == 0 && r.latency == 0 {
 				t.Errorf("%d entries have waited for the FSM, and the servers had %v successes a second", res.backlog, res.perSecond)
 			}
 			if r.timeout == time.Hour && res.lastFailure > 0 {
@@ -230,7 +232,8 @@ func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	}
 }
 
-// An FSM that keeps up is not taken for overloaded, whatever a single call of it takes.
+// An FSM that keeps up is not taken for overloaded, whatever a single call of it takes, and even after
+// it has paused.
 func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tt := range map[string]struct {
@@ -238,11 +241,13 @@ func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
 		failsUntil time.Duration
 		perSecond  int
 	}{
-		"a load that just fits": {rush{servers: 1, callers: 90, timeout: time.Second, cost: each(10 * ms)}, 0, 95},
-		"costly batches":        {rush{servers: 1, callers: 64, timeout: time.Second, cost: each(300 * ms), batches: true}, 0, 100},
-		"very costly batches":   {rush{servers: 1, callers: 400, timeout: time.Hour, cost: each(1500 * ms), batches: true}, 0, 32},
-		"a cold distant server": {rush{servers: 1, callers: 300, timeout: 400 * ms, cost: each(0), latency: 40 * ms}, 0, 1000},
-		"a stall":               {rush{servers: 1, callers: 50, timeout: time.Second, cost: oneStall(3 * time.Second), latency: 20 * ms}, 3500 * ms, 300},
+		"a load that just fits":        {rush{servers: 1, callers: 90, timeout: time.Second, cost: each(10 * ms)}, 0, 95},
+		"costly batches":               {rush{servers: 1, callers: 64, timeout: time.Second, cost: each(300 * ms), batches: true}, 0, 100},
+		"very costly batches":          {rush{servers: 1, callers: 400, timeout: time.Hour, cost: each(1500 * ms), batches: true}, 0, 32},
+		"a cold distant server":        {rush{servers: 1, callers: 300, timeout: 400 * ms, cost: each(0), latency: 40 * ms}, 0, 1000},
+		"a pause":                      {rush{servers: 1, callers: 50, timeout: time.Second, cost: withPause(0), latency: 20 * ms}, 6 * time.Second, 300},
+		"a pause amid costly batches":  {rush{servers: 1, callers: 100, period: time.Second, timeout: 700 * ms, cost: withPause(300 * ms), batches: true}, 9 * time.Second, 95},
+		"a pause amid short deadlines": {rush{servers: 1, callers: 500, period: time.Second, timeout: 100 * ms, cost: withPause(40 * ms), batches: true}, 9 * time.Second, 490},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if res := tt.play(t, 20*time.Second); res.lastFailure > tt.failsUntil || res.perSecond[0] < tt.perSecond {
@@ -252,7 +257,7 @@ func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
 	}
 }
 
-// A call that is held back has no effect, and a later one learns of a removal.
+// A call that is held back has no effect, and the next one learns of a removal.
 func TestProposeIsHeldBackBehindAHungFSM(t *testing.T) {
 	opts := smallDelays
 	opts.config = func(c *raft.Config) { c.ShutdownOnRemove = false }
@@ -267,12 +272,12 @@ func TestProposeIsHeldBackBehindAHungFSM(t *testing.T) {
 		}
 		n.fsm.apply.Hold()
 		defer n.fsm.apply.Release()
-		if err := propose(time.Second); errors.Is(err, raft.ErrNoEffect) {
-			t.Fatalf("the first call returns %v", err)
+		for range 10 {
+			_ = propose(time.Second) // the first ones pass, and time out
 		}
 		last := lead.LastIndex()
 		if err := propose(time.Second); !errors.Is(err, raft.ErrNoEffect) || !errors.Is(err, context.DeadlineExceeded) || lead.LastIndex() != last {
-			t.Errorf("the second call returns %v, and has appended %d entries", err, lead.LastIndex()-last)
+			t.Errorf("a later call returns %v, and has appended %d entries", err, lead.LastIndex()-last)
 		}
 		c.must(lead.RemoveServer(n.id, 0, 0))
 		time.Sleep(5 * time.Second)

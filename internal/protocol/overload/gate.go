@@ -17,43 +17,38 @@ const (
 	leastShare   = maxWork / 8
 	leastBatches = 4
 
-	// A call passes only if it has this multiple of the time that it is expected to take.
+	// A call passes only if it has this multiple of the time that the FSM needs to reach it.
 	margin = 1.25
 
-	// averagedCalls is about how many calls the expectation rests on.
+	// averagedCalls is about how many calls the server's share of the FSM rests on.
 	averagedCalls = 32
-
-	// A call's time counts up to this multiple of the time for which the FSM has worked meanwhile.
-	// The rest went to the network or an election, which holding calls back would not shorten.
-	idleFactor = 4
 )
 
 // Gate holds back one server's calls of Propose while its FSM is overloaded. Each call waits for
 // that FSM, so the gate needs no word from the leader. Any goroutine may use it.
 //
-// The gate stands open until a call has really suffered: its caller has given up, or has waited for
-// maxWork, while the FSM was busy. An estimate alone would also fail healthy loads, since commands
-// differ in cost and a batch may cost no more than one command. So the first burst passes whole.
+// The gate stands open until a call has missed its deadline behind the FSM, or has found maxWork
+// before it. An estimate alone would also fail healthy loads, so the first burst passes whole.
 //
-// From then on, the gate limits the calls in flight, as a delay-based congestion window does. It
-// expects a call to take as long for each call ahead of it as the recent ones did. Calls pass in
-// order while that is within maxWork. One that would miss its deadline steps aside, and passes only
-// if there turns out to be time after all. The gate opens again when no call has suffered or been
-// held for maxWork.
+// From then on, calls pass in order while the FSM has less than maxWork. One that it would not reach
+// in time steps aside, and passes only if there turns out to be time after all. The work is the calls
+// in flight, and as many of other servers as have come with the recent ones, at the FSM's full speed.
+// The calls' own latency would be no measure: it includes the network and half-empty batches, so a
+// gate that went by it would keep itself closed. The gate opens again when no call has suffered or
+// been held for maxWork.
 type Gate struct {
 	Applied *atomic.Uint64 // the FSM's applied index
 	Batch   int            // the most commands that the FSM takes at once
 
 	isBypassed atomic.Bool
 
-	mu           sync.Mutex
-	worked       time.Duration // the FSM's time for all the tasks that have ended
-	workingSince time.Time     // zero while the FSM is idle
+	mu        sync.Mutex
+	speed     speed
+	troubleAt time.Time // zero while the gate is open
 
 	inside    int // the calls that have passed and keep their places
 	abandoned int // those of them whose callers have gone
 	recent    sums
-	troubleAt time.Time
 
 	line  list.List // of *waiter, the oldest first
 	aside list.List // the newest first, since it has the most time left
@@ -63,14 +58,11 @@ type Gate struct {
 type sums struct {
 	calls   float64
 	places  float64 // how many calls were inside when a call had passed
-	took    float64 // how long it was inside, in seconds
-	applied float64 // how many entries the FSM applied in that time
+	applied float64 // how many entries the FSM then applied until the call ended
 }
 
 // A Pass records the moment at which a call has passed the gate.
 type Pass struct {
-	at      time.Time
-	worked  time.Duration
 	applied uint64
 	place   int
 }
@@ -83,25 +75,19 @@ type waiter struct {
 	element  *list.Element
 }
 
-// Work records that the FSM has begun a task.
-func (g *Gate) Work(now time.Time) {
+// BeginChunk records that the FSM begins to apply so many entries.
+func (g *Gate) BeginChunk(entries int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.workingSince = now
+	g.speed.begin(time.Now(), entries)
 }
 
-// Rest records that the FSM has ended its task, after the given time.
-func (g *Gate) Rest(took time.Duration) {
+// EndChunk records that the FSM is done with those entries.
+func (g *Gate) EndChunk() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.worked, g.workingSince = g.worked+took, time.Time{}
-}
-
-func (g *Gate) workedUntil(now time.Time) time.Duration {
-	if g.workingSince.IsZero() {
-		return g.worked
-	}
-	return g.worked + max(now.Sub(g.workingSince), 0)
+	g.speed.end(time.Now())
+	g.admit()
 }
 
 // Bypass lets all calls pass while isOn is true, for a server that refuses them anyway.
@@ -110,15 +96,14 @@ func (g *Gate) Bypass(isOn bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.isBypassed.Store(isOn)
-		g.admit(time.Now())
+		g.admit()
 	}
 }
 
 // Enter waits until a call may pass, and returns false if ctx is done or stopping is closed first.
 // A call that has passed must end with Succeed, Fail or Abandon.
 func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (Pass, bool) {
-	deadline, _ := ctx.Deadline()
-	pass, w := g.arrive(time.Now(), deadline)
+	pass, w := g.arrive(ctx)
 	if w == nil {
 		return pass, true
 	}
@@ -135,41 +120,63 @@ func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (Pass, bool)
 	} else {
 		w.in.Remove(w.element)
 	}
-	g.troubleAt = time.Now()
-	g.admit(g.troubleAt)
+	g.noteTrouble()
+	g.admit()
 	return Pass{}, false
 }
 
 // arrive lets a call pass, or returns its waiter.
-func (g *Gate) arrive(now, deadline time.Time) (Pass, *waiter) {
+func (g *Gate) arrive(ctx context.Context) (Pass, *waiter) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	isOpen := g.abandoned+g.line.Len()+g.aside.Len() == 0 && now.Sub(g.troubleAt) > maxWork
-	if isOpen || g.line.Len() == 0 && g.hasRoom() && g.isInTime(now, deadline) {
-		return g.pass(now), nil
+	if g.troubleAt.IsZero() {
+		return g.pass(), nil
+	}
+	now := time.Now()
+	if g.abandoned+g.line.Len()+g.aside.Len() == 0 && now.Sub(g.troubleAt) > maxWork {
+		g.troubleAt = time.Time{}
+		return g.pass(), nil
+	}
+	deadline, _ := ctx.Deadline()
+	if cost := g.speed.cost(now, g.Batch); g.line.Len() == 0 && g.hasRoom(cost) && g.isInTime(cost, now, deadline) {
+		return g.pass(), nil
 	}
 	w := &waiter{deadline: deadline, passed: make(chan Pass, 1), in: &g.line}
 	w.element = g.line.PushBack(w)
-	g.admit(now)
+	g.admit()
 	return Pass{}, w
 }
 
-func (g *Gate) pass(now time.Time) Pass {
+func (g *Gate) pass() Pass {
 	g.inside++
-	// Abandoned commands may have been applied already, and would make this call look quick.
-	return Pass{now, g.workedUntil(now), g.Applied.Load(), g.inside - g.abandoned}
+	return Pass{g.Applied.Load(), g.inside}
+}
+
+func (g *Gate) noteTrouble() {
+	if g.troubleAt.IsZero() {
+		g.speed.quickest = 0 // the FSM may have turned slow
+	}
+	g.troubleAt = time.Now()
+}
+
+// record adds a call whose entry is at most at index to the recent ones. It reports whether the call
+// had more than maxWork before it.
+func (g *Gate) record(p Pass, index uint64) bool {
+	const kept = 1 - 1.0/averagedCalls
+	r, entries := g.recent, float64(above(p.applied, index))
+	g.recent = sums{kept*r.calls + 1, kept*r.places + float64(p.place), kept*r.applied + entries}
+	return entries*g.speed.costIn(g.speed.average, g.Batch) > maxWork.Seconds()
 }
 
 // Succeed ends a call whose command the FSM has applied.
 func (g *Gate) Succeed(p Pass) {
-	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if worked := g.record(now, p); worked > maxWork {
-		g.troubleAt = now
+	if g.record(p, g.Applied.Load()) {
+		g.noteTrouble()
 	}
 	g.inside--
-	g.admit(now)
+	g.admit()
 }
 
 // Fail ends a call whose failure says nothing about the FSM.
@@ -177,69 +184,67 @@ func (g *Gate) Fail() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inside--
-	g.admit(time.Now())
+	g.admit()
 }
 
-// Abandon ends a call whose caller has given up while the FSM was behind. The command keeps its
-// place until release is called, which should be when the FSM has got past it.
-func (g *Gate) Abandon(p Pass) (release func()) {
-	now := time.Now()
+// Abandon ends a call whose caller has given up while the FSM was behind the commit index. The
+// command keeps its place until release is called, which should be when the FSM has reached that index.
+func (g *Gate) Abandon(p Pass, commit uint64, hasMissedDeadline bool) (release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// The call would have taken longer, so it can only show that calls are slower than expected.
-	if now.Sub(p.at).Seconds()*g.recent.places >= float64(p.place)*g.recent.took {
-		g.record(now, p)
+	isTrouble := g.record(p, commit) || hasMissedDeadline
+	if isTrouble {
+		g.noteTrouble()
 	}
 	g.abandoned++
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.inside, g.abandoned, g.troubleAt = g.inside-1, g.abandoned-1, time.Now()
-		g.admit(g.troubleAt)
+		g.inside, g.abandoned = g.inside-1, g.abandoned-1
+		if isTrouble {
+			g.noteTrouble()
+		}
+		g.admit()
 	}
 }
 
-// record adds a call to the recent ones, and returns how long the FSM has worked during the call.
-func (g *Gate) record(now time.Time, p Pass) (worked time.Duration) {
-	const kept = 1 - 1.0/averagedCalls
-	worked = max(g.workedUntil(now)-p.worked, 0)
-	g.recent = sums{
-		calls:   kept*g.recent.calls + 1,
-		places:  kept*g.recent.places + float64(p.place),
-		took:    kept*g.recent.took + min(now.Sub(p.at), idleFactor*worked).Seconds(),
-		applied: kept*g.recent.applied + float64(above(p.applied, g.Applied.Load())),
+// ahead returns how many entries the FSM would apply before the next call, with a margin.
+func (g *Gate) ahead() float64 {
+	ofAllServers := 1.0
+	if g.recent.applied > g.recent.places {
+		ofAllServers = g.recent.applied / g.recent.places
 	}
-	return worked
+	return margin * ofAllServers * float64(g.inside)
 }
 
-// fits reports whether the calls inside are expected to end within a time.
-func (g *Gate) fits(d time.Duration) bool {
-	return margin*float64(g.inside)*g.recent.took <= d.Seconds()*g.recent.places
+// hasRoom reports whether maxWork allows one more call, if a command costs so many seconds.
+func (g *Gate) hasRoom(cost float64) bool {
+	lacksShare := g.inside < leastBatches*g.Batch || float64(g.inside)*cost < leastShare.Seconds()
+	return g.isBypassed.Load() || lacksShare || g.ahead()*cost <= maxWork.Seconds()
 }
 
-func (g *Gate) hasRoom() bool {
-	lacksShare := float64(g.inside)*g.recent.took < leastShare.Seconds()*g.recent.applied
-	return g.isBypassed.Load() || g.fits(maxWork) || lacksShare || g.inside < leastBatches*g.Batch
-}
-
-// isInTime reports whether a call would meet its deadline. It needs as long as the recent ones at
-// least, because the calls of other servers are ahead of it too. A lone call finds out if that holds.
-func (g *Gate) isInTime(now, deadline time.Time) bool {
-	left := deadline.Sub(now)
-	return deadline.IsZero() || g.inside == 0 || g.isBypassed.Load() || g.fits(left) && g.recent.took <= left.Seconds()*g.recent.calls
+// isInTime reports whether a call would meet its deadline. Even if few of this server's calls are
+// inside, it waits for as many entries as the recent ones did. A lone call finds out if that holds.
+func (g *Gate) isInTime(cost float64, now, deadline time.Time) bool {
+	usual := g.recent.applied / max(g.recent.calls, 1)
+	return g.isBypassed.Load() || deadline.IsZero() || g.inside == 0 || max(g.ahead(), usual)*cost <= deadline.Sub(now).Seconds()
 }
 
 // admit lets waiting calls pass while there is room: first the line, then those that stepped aside.
-func (g *Gate) admit(now time.Time) {
-	for g.line.Len()+g.aside.Len() > 0 && g.hasRoom() {
+func (g *Gate) admit() {
+	if g.line.Len()+g.aside.Len() == 0 {
+		return
+	}
+	now := time.Now()
+	for cost := g.speed.cost(now, g.Batch); g.line.Len()+g.aside.Len() > 0 && g.hasRoom(cost); {
 		next := g.line.Front()
 		if next == nil {
 			next = g.aside.Front()
 		}
 		switch w := next.Value.(*waiter); {
-		case g.isInTime(now, w.deadline):
+		case g.isInTime(cost, now, w.deadline):
 			w.in.Remove(next)
-			w.passed <- g.pass(now)
+			w.passed <- g.pass()
 			g.troubleAt = now
 		case w.in == &g.line:
 			g.line.Remove(next)
