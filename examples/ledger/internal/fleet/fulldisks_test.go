@@ -107,7 +107,7 @@ func TestLowDisksStallNoMove(t *testing.T) {
 	})
 }
 
-// The test follows the README's procedure for lost data directories, after the logs have needed
+// The test follows the page's procedure for lost data directories, after the logs have needed
 // their next files.
 func TestDirectoriesDeletedUnderAllHostsLoseNoWrite(t *testing.T) {
 	needSlow(t)

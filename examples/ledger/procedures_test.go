@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/raft/raftadmin"
 )
 
-// This file follows the procedures of README.md, in real time. It needs the library's internals, so
+// This file follows the procedures of the fleet's page, in real time. It needs the library's internals, so
 // delete it from a copy of the example.
 
 // TestMain lets the test binary stand in for raftctl.
@@ -43,41 +43,33 @@ func send(method, url, token string) string {
 	return sendOver(http.DefaultTransport, method, url, token)
 }
 
-// readSection returns the README's text below a heading, up to the next heading of that level or a
-// higher one.
-func readSection(t *testing.T, level, title string) string {
-	readme, err := os.ReadFile("README.md")
-	_, text, isFound := strings.Cut(strings.ReplaceAll(string(readme), "\r", ""), "\n"+level+" "+title+"\n")
-	if !isFound {
-		t.Fatalf("the README has no section %q: %v", title, err)
+func readProcedures(t *testing.T) string {
+	page, err := os.ReadFile("internal/fleet/procedures.html")
+	if err != nil {
+		t.Fatal(err)
 	}
-	text, _, _ = strings.Cut(text, "\n## ")
-	text, _, _ = strings.Cut(text, "\n"+level+" ")
-	return text
+	return string(page)
 }
 
-func TestPageHasTheProceduresOfTheREADME(t *testing.T) {
-	_, page, _ := strings.Cut(send("GET", startHosts(t, "a", serveOnLoopback)[0].url+"/fleet/", ""), ">Procedures</h2>")
-	got := strings.Fields(html.UnescapeString(regexp.MustCompile(`<.*?>`).ReplaceAllString(page, "")))
-	markup := regexp.MustCompile("(?m)```sh|`|\\*\\*|\\||---|^### |^\\d\\. ")
-	want := strings.Fields(markup.ReplaceAllString(readSection(t, "##", "Procedures"), ""))
-	for i := range max(len(got), len(want)) {
-		if i >= min(len(got), len(want)) || got[i] != want[i] {
-			t.Fatalf("the page goes on with %q, and the README with %q", got[i:min(i+9, len(got))], want[i:min(i+9, len(want))])
+func TestPageHasTheProcedures(t *testing.T) {
+	page := send("GET", startHosts(t, "a", serveOnLoopback)[0].url+"/fleet/", "")
+	for _, command := range regexp.MustCompile(`(?s)<pre>.*?</pre>`).FindAllString(readProcedures(t), -1) {
+		if !strings.Contains(page, command) {
+			t.Errorf("the page lacks %s", command)
 		}
 	}
 }
 
 // Without DIR, for instance, a command would move the files of the root directory.
-func TestREADMECommandsRefuseUnsetVariables(t *testing.T) {
-	for _, use := range regexp.MustCompile(`\$\{?\w+(:\?)?`).FindAllString(readSection(t, "##", "Procedures"), -1) {
+func TestProceduresRefuseUnsetVariables(t *testing.T) {
+	for _, use := range regexp.MustCompile(`\$\{?\w+(:\?)?`).FindAllString(readProcedures(t), -1) {
 		if !strings.HasSuffix(use, ":?") {
 			t.Errorf("a command uses %s even if that is unset", use)
 		}
 	}
 }
 
-// An operator runs the README's commands on a fleet, in which each account has 100 at first.
+// An operator runs the procedures' commands on a fleet, in which each account has 100 at first.
 type operator struct {
 	*testing.T
 	hosts []*host
@@ -126,10 +118,15 @@ type step struct{ text, command string }
 
 // readSteps returns the steps of a procedure by their numbers.
 func (o *operator) readSteps(title string) (steps []step) {
-	for _, part := range regexp.MustCompile(`(?m)^\d\. `).Split(readSection(o.T, "###", title), -1) {
-		text, block, _ := strings.Cut(part, "```sh")
-		command, _, _ := strings.Cut(block, "```")
-		steps = append(steps, step{strings.Join(strings.Fields(text), " "), strings.TrimSpace(command)})
+	_, section, isFound := strings.Cut(readProcedures(o.T), ">"+title+"</h3>")
+	if !isFound {
+		o.Fatalf("the page has no procedure %q", title)
+	}
+	section, _, _ = strings.Cut(section, "</ol>")
+	for part := range strings.SplitSeq(section, "<li>") {
+		text, block, _ := strings.Cut(part, "<pre>")
+		command, _, _ := strings.Cut(block, "</pre>")
+		steps = append(steps, step{strings.Join(strings.Fields(text), " "), html.UnescapeString(command)})
 	}
 	return steps
 }
@@ -216,7 +213,7 @@ func (o *operator) checkEachPaysOnce() {
 }
 
 // Half of the hosts are lost, among them two of one shard's three.
-func TestREADMERecoveryLetsNoAccountPayTwice(t *testing.T) {
+func TestRecoveryLetsNoAccountPayTwice(t *testing.T) {
 	need.Slow(t)
 	o := newOperator(t, "abcdef")
 	first, second := o.holders("0-of-2"), o.holders("1-of-2")
@@ -242,7 +239,7 @@ func TestREADMERecoveryLetsNoAccountPayTwice(t *testing.T) {
 }
 
 // The recovery is needless, but has three survivors with a copy of the shard.
-func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
+func TestProceduresRecoverAndRestoreAShardAndReplaceADirectory(t *testing.T) {
 	need.Slow(t)
 	o := newOperator(t, "abc")
 	o.recoverGroup("0-of-2", nil)
