@@ -31,7 +31,8 @@ import (
 )
 
 // This file is TestExplore, which searches the states that a small cluster can reach within given
-// bounds. The search comes first, and then the code that runs its individual nodes.
+// bounds. The search comes first, and then the code that runs its individual nodes. It leaves out
+// time, snapshots, reads, transfers, joins, failing disks and pipelining.
 
 // bounds limit the cluster and the histories that a search explores.
 type bounds struct {

@@ -1,7 +1,24 @@
 // Command compare benchmarks this library, other Raft libraries, and a baseline that shows the
 // fastest replication that the hardware allows. It runs them in turn for several rounds, and prints
-// the results as Markdown tables. It must be started in its own directory. README.md describes the
-// flags, the cases and the tables.
+// the results as Markdown tables. It must be started in its own directory.
+//
+//	go run . -list                # the cases and their entrants
+//	go run . -short               # every case but the large ones once, only to check that it works
+//	go run . -out results.jsonl   # five rounds, which take hours; repeat the command to continue
+//	go run . -run '^processes/wal/' -checkout ../../../old -peers ours,old,etcd,limit
+//
+// A peer is a program in the directory peers, and an entrant is a peer with a choice of store or
+// transport, such as ours+wal+tls. A round runs each entrant of each case once, in a changing
+// order. Every ratio is taken within a round, because rates on a shared machine drift. A peer also
+// runs alone, as for -cpuprofile.
+//
+// The peer "limit" is not Raft. It sends each batch to two followers, and acknowledges it once the
+// leader and one follower have flushed it. It knows the number of clients and overwrites a file of
+// fixed size, so no real library can quite reach it.
+//
+// The cases in memory need several gigabytes, and sizes/2GB needs 20 GB of disk. If -speedup is too
+// high for a case of sizes, its writes fall below the planned rate, or its snapshots outlast the
+// checks, and its bytes of snapshots mean little.
 package main
 
 import (

@@ -6,7 +6,9 @@
 //	go run . -module vault -test Snapshot   # only the matching modules and tests
 //
 // modules.go lists the modules. They come from the module cache or its proxy, and are not part
-// of this repository. See README.md.
+// of this repository. Each must have an open-source licence. Their copies take MakeCluster and its
+// mocks from testing/rafttest, and are otherwise unchanged. Some of their tests fail on an
+// overloaded machine, and one of Vault's fails as root, with both libraries.
 package main
 
 import (

@@ -12,7 +12,7 @@ import (
 )
 
 // A hashicorp/raft leader can stop replicating to a server for good (hazard L4 in
-// ../safety/README.md). After one failed response, the leader no longer reads responses from the
+// ../safety/scenarios). After one failed response, the leader no longer reads responses from the
 // pipeline. The pipeline fills up, and the sending goroutine blocks for ever. Heartbeats continue,
 // so no election happens. The test tolerates a stuck leader if its goroutine stacks show this bug.
 // Any other leader that stops replicating fails the run, whatever its library.

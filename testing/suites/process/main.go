@@ -4,7 +4,13 @@
 //
 //	go run . -duration 10m -nodes 5 -race
 //
-// See README.md. It needs Linux.
+// With -attack, strangers send hostile traffic to the nodes that the run has started, in place of
+// the faults. A node without TLS can't tell a forged message of its leader from a real one, so such
+// lies fail the run only if a process exits.
+//
+// It needs Linux, and root for the full disk. A kill keeps all that was written, synced or not. The
+// tests here also run the manual's procedures, with what site_test.go substitutes, and the
+// Kubernetes manifest under a simulated kubelet.
 package main
 
 import (

@@ -21,7 +21,22 @@
 //	go run . words                           # the words of histories
 //	go run . known                           # known.txt on the commits that had its faults
 //
-// See README.md.
+// One run that breaks a promise of words/score.go is a finding. So is a cost, such as an outage,
+// that clearly exceeds another library's in all rounds. Fix the library, and add the shortened
+// history to known.txt. If the difference is on purpose, give the reason in purpose.go; a broken
+// promise that stays goes into known_faults.go. Keep each pattern narrow. One cost has no excuse:
+// "3 plainnet brief slowfsm:A:660 kill:L" has more duplicates than with hashicorp/raft, because a
+// leader can't tell that all FSMs are as far behind as its own.
+//
+// The search has these limits:
+//
+//   - A seed fixes the histories, but not the scheduler. A rare finding needs play -rounds 100.
+//     After a change, aim -steps 3 -match at its words.
+//   - Logs are in memory, except on hosts, which run one group and have no disk faults or
+//     recoveries. Virtual time shows no cost in CPU.
+//   - An excused finding can hide another, and so can a fault of the older library in an upgrade. A
+//     cost that arises only in some runs is not reported.
+//   - The service's snapshots carry their own index, so one under a wrong index does no harm.
 package main
 
 import (

@@ -45,7 +45,7 @@ func compare(ctx context.Context, dir, only string, rounds, parallel int) error 
 		}
 	}
 	if len(list) == 0 {
-		return fmt.Errorf("no ID matches %q: README.md lists them", only)
+		return fmt.Errorf("no ID matches %q: run without -run to see them all", only)
 	}
 	var scenarios, histories []comparison
 	for _, s := range list {

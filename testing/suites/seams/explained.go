@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// documents are the pages that list the intended differences. The manual has those on which the
-// author of a part must act.
-var documents = []string{"../../../docs/reference/custom-stores.md", "README.md"}
+// document is the page that lists the intended differences.
+const document = "../../../docs/reference/custom-stores.md"
 
 // difference matches an item of such a list. The item's text is the reason, written for users. Its
 // last line is a comment that names the fact: <!-- seam: PART: FACT -->.
@@ -18,15 +17,13 @@ var difference = regexp.MustCompile(`(?m)^- (.+(?:\n  .+)*?)\n  <!-- seam: (\w+)
 // does not share. Each map key has two strings: the affected component, such as "FSM", and the
 // description of the behaviour.
 func explanations() (map[[2]string]string, error) {
+	text, err := os.ReadFile(document)
+	if err != nil {
+		return nil, err
+	}
 	reasons := map[[2]string]string{}
-	for _, document := range documents {
-		text, err := os.ReadFile(document)
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range difference.FindAllStringSubmatch(string(text), -1) {
-			reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
-		}
+	for _, m := range difference.FindAllStringSubmatch(string(text), -1) {
+		reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
 	}
 	return reasons, nil
 }

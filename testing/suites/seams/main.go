@@ -10,7 +10,14 @@
 //	go run .                   # all histories; takes about a minute
 //	go run . -run 'snapshot'   # the histories whose name matches
 //
-// See README.md.
+// To see each call of one history with hashicorp/raft:
+//
+//	go run -modfile ../upstream-1.7.3.mod ./histories -timeline -run 'a server joins by the log'
+//
+// A fact is a line in histories/facts.go, or in relations.go if it concerns the getters. Run a new
+// one twenty times with hashicorp/raft: if it ever fails there, no service can rely on it. If this
+// library differs on purpose, explain that in the manual, as explained.go describes. The FSM takes
+// no time, and no history uses RestoreCommittedLogs, a DurableFSM or the groups of a host.
 package main
 
 import (

@@ -32,7 +32,7 @@ func (r *row) differences() []breach {
 	})
 }
 
-// bad reports whether the row has a difference that none of the documents explains.
+// bad reports whether the row has a difference that the manual does not explain.
 func (r *row) bad() bool { return len(r.differences()) > 0 && r.explained == "" }
 
 func (r *row) verdict() string {

@@ -7,7 +7,7 @@ import (
 )
 
 // A service's own stores, FSM or transport may rely on a behaviour of hashicorp/raft. This library
-// must show each such behaviour too, unless one of the documents explains why it does not. With
+// must show each such behaviour too, unless the manual explains why it does not. With
 // -race this library is built with the race detector, and a data race fails the history.
 func TestSeams(t *testing.T) {
 	rows, err := compare(t.Context(), ".", race.Enabled)
@@ -28,6 +28,6 @@ func TestSeams(t *testing.T) {
 		}
 	}
 	for fact := range explained {
-		t.Errorf("one of %q explains a difference that does not exist; remove the item: %s: %s", documents, fact[0], fact[1])
+		t.Errorf("%s explains a difference that does not exist; remove the item: %s: %s", document, fact[0], fact[1])
 	}
 }

@@ -12,8 +12,8 @@
 //
 // A [Score] is the result of one run. It lists the broken guarantees (called promises), such as the
 // loss of an acknowledged write, and the costs, such as the number of elections. A [Symptom] is the
-// name of a broken promise or of a cost. README.md in the parent directory explains the language in
-// full.
+// name of a broken promise or of a cost. "go run . words" in the parent directory prints the
+// vocabulary.
 package words
 
 import (

@@ -7,7 +7,7 @@ import "time"
 
 // A Scenario describes one sequence of events with which a Raft library is tested.
 type Scenario struct {
-	// ID is the hazard's ID in README.md, such as S14, plus a letter if the hazard has several
+	// ID is the hazard's ID, such as S14, plus a letter if the hazard has several
 	// scenarios.
 	ID string
 
