@@ -17,6 +17,20 @@ import (
 // If the stores are not empty, BootstrapCluster changes nothing and returns [ErrCantBootstrap]. A
 // restarting server may ignore that error. BootstrapCluster does not check that this server is in
 // the configuration.
+//
+// Never bootstrap a server again after it has lost its disk; prefer [JoinCluster]. An empty server
+// without a join list votes although it has forgotten its log and its last vote, with these risks:
+//
+//   - It can elect a second leader for a term, if the first is away and the candidate has missed
+//     that term. The states can then differ unnoticed, as with hashicorp/raft, and only
+//     [Raft.CompareStates] finds that.
+//   - The rules that protect a running server's writes don't see a voter that has restarted with a
+//     part of the log, until a leader reaches it again. They take a server for absent if it answers
+//     a quarter of a HeartbeatTimeout later than the others.
+//   - A deposed leader that gets too few other answers within five seconds can count it, and then
+//     acknowledge a write that is lost, or serve a stale read.
+//   - With LeaseReads it has forgotten its promise not to vote, so keep it stopped for a
+//     HeartbeatTimeout.
 func BootstrapCluster(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {

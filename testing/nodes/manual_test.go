@@ -7,7 +7,9 @@ import (
 	"crypto/subtle"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/signal"
@@ -18,6 +20,7 @@ import (
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file has the manual's fragments of Go, which are only compiled.
@@ -110,6 +113,34 @@ func _(ctx context.Context, node *raftnode.Node, sendReports func(context.Contex
 		sendReports(ctx, token)
 	})
 	return err
+}
+
+// docs/guides/state-machines.md
+func _(ctx context.Context, node *raftnode.Node, fsm *atomic.Int64, notify func(int64)) error {
+	for {
+		seen := node.AppliedIndex()
+		notify(fsm.Load())
+		if err := node.WaitApplied(ctx, seen+1); err != nil {
+			return err
+		}
+	}
+}
+
+// docs/guides/state-machines.md
+func _(opts *rafttest.SimulateOptions) {
+	var job atomic.Uint64
+	opts.Hooks.Wrote = func(op *rafttest.Operation, _ *raft.Raft) error {
+		if id, ok := op.Result.(uint64); ok {
+			job.Store(id)
+		}
+		return nil
+	}
+	opts.Command = func(rng *rand.Rand, _ int) []byte {
+		if rng.IntN(2) == 0 {
+			return []byte("take")
+		}
+		return fmt.Appendf(nil, "finish %d", job.Load())
+	}
 }
 
 // docs/guides/upgrades.md

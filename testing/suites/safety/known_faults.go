@@ -14,12 +14,12 @@ var knownFaults = []excuse{
 	{
 		symptoms: "lost-write stale-read", history: `recoveralone:\S+ (\S+ )*recover:A`, circumstance: words.StrayLed,
 		reason: "the server that has led alone has the greatest last term, so its state replaces the others'",
-		way:    "After a recovery, a server that has led alone overwrites the others",
+		way:    "A recovery of several servers elects the wrong one",
 	},
 	{
 		symptoms: "lost-write stale-read", history: `recoveralone:.* recoveralone:.* recover:[FS]`, circumstance: words.StrayLed,
 		reason: "two such recoveries leave the cluster without a leader, so it votes for a server that has led alone and now lists all",
-		way:    "After a recovery, a server that has led alone overwrites the others",
+		way:    "A recovery of several servers elects the wrong one",
 	},
 	{
 		symptoms: "lost-write stale-read", history: ` hashicorp .*recoveralone:.* recoveralone:`, circumstance: words.StrayLed,
@@ -35,27 +35,27 @@ var knownFaults = []excuse{
 		history:      `^1 ` + notGrowing + `nopersist:\S+ ` + notGrowing + `recover|nopersist:.* (recoveralone|survive)`,
 		circumstance: words.PushedOut,
 		reason:       "RecoverCluster accepts a failed snapshot for a cluster of one if the store has no other, and logs an error",
-		way:          "A recovery uses such an incomplete snapshot",
+		way:          "An incomplete snapshot is used",
 	},
 	{
 		symptoms: "diverged lost-write stale-read no-start", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,
 		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
-		way:    "A start uses an incomplete snapshot",
+		way:    "An incomplete snapshot is used",
 	},
 	{
 		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.RestartedAfterFailed,
 		reason: "a stable store that refuses added keys keeps no record of a failed snapshot",
-		way:    "A start uses an incomplete snapshot",
+		way:    "An incomplete snapshot is used",
 	},
 	{
 		symptoms: "diverged lost-write stale-read", circumstance: words.HashicorpKeptFailed,
 		reason: "hashicorp/raft stores a failed snapshot with a valid checksum and no record, so it looks complete after an upgrade",
-		way:    "A start uses an incomplete snapshot",
+		way:    "An incomplete snapshot is used",
 	},
 	{
 		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
 		reason: "a stable store that refuses added keys keeps no record that the FSM has yet to restore a received snapshot",
-		way:    "A server with `NoSnapshotRestoreOnStart` stops before its FSM has restored a received snapshot",
+		way:    "A state on disk does not match the log",
 	},
 	{
 		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneInFault,

@@ -41,11 +41,11 @@ var excuses = []excuse{
 	},
 	{
 		symptoms: "erased", history: `(recoveralone|survive\w*):.* (recover|outlive\w*):`, circumstance: words.StaleLed,
-		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "After a recovery, a server that has led alone overwrites the others",
+		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "A recovery of several servers elects the wrong one",
 	},
 	{
 		symptoms: "erased", history: `wipe`, circumstance: words.StaleLed,
-		reason: "stale and wiped servers have elected a leader under the last copy's cluster ID", way: "After a recovery, servers that lack a write elect one of themselves",
+		reason: "stale and wiped servers have elected a leader under the last copy's cluster ID", way: "A recovery of several servers elects the wrong one",
 	},
 	{
 		symptoms: "two-leaders", circumstance: words.Refounded,

@@ -250,12 +250,10 @@ func TestExcusedOutagesHaveABound(t *testing.T) {
 }
 
 func TestManualListsEachExcusedLostWrite(t *testing.T) {
-	common, err1 := os.ReadFile("../../../docs/concepts/failures.md")
-	rare, err2 := os.ReadFile("../../../docs/reference/edge-cases.md")
-	if err1 != nil || err2 != nil {
-		t.Fatal(err1, err2)
+	manual, err := os.ReadFile("../../../docs/concepts/failures.md")
+	if err != nil {
+		t.Fatal(err)
 	}
-	manual := slices.Concat(common, rare)
 	for _, e := range slices.Concat(excuses, knownFaults) {
 		if (strings.Contains(e.symptoms, string(words.LostWrite)) || e.symptoms == string(words.Erased)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way)) {
 			t.Errorf("the manual has no row that begins with %q for: %s", e.way, e.reason)
