@@ -1,11 +1,14 @@
 package raft
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/dial"
 	"github.com/hashicorp/raft/internal/protocol/landmark"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 	"github.com/hashicorp/raft/internal/transport"
@@ -17,7 +20,7 @@ import (
 // it elects itself, and commits writes that A and B never see.
 //
 // This file keeps such a member of a larger cluster from leading. Servers that really were clusters
-// of their own may join each other (guard_merge.go).
+// of their own may join each other (guard_sole_voter.go).
 //
 // A sole voter needs nobody's vote, so nobody can tell it that its configuration is wrong. The
 // configuration is wrong on a member that was bootstrapped alone by mistake, or recovered alone,
@@ -78,42 +81,6 @@ type soleVoterGuard struct {
 	// if there is nothing to compare.
 	lastCommand landmark.Mark
 	appendedAt  time.Time
-}
-
-// followedLeader records that this server has followed another leader while it was its own only
-// voter (R43).
-type followedLeader struct {
-	term uint64 // the term of the last such leader; 0 for no record
-
-	// knownSnapshot is the index and term of the newest snapshot that a start must not mistake for
-	// a new recovery. An ordinary snapshot has a configuration of index 1 too, if the members have
-	// not changed since the bootstrap, and the log is empty after a leader has sent it.
-	// knownSnapshot is stored only if term is set.
-	knownSnapshot entryID
-
-	// isSnapshotNewlyReceived is true if that snapshot was received since the last start. A custom
-	// SnapshotStore may list it under another SnapshotMeta.ID after a restart, so the next start
-	// does not take a changed ID for a sign of a recovery.
-	isSnapshotNewlyReceived bool
-}
-
-// forbidsLeadingAlone reports whether a server that has followed the leader of m.term must not
-// elect itself, although it is the only voter of c. If c is wrong, the server would commit entries
-// beside the real cluster, and the two histories would fork. last is the last log entry. The ban
-// holds in two cases (R43):
-//
-//   - The log has not reached m.term. The server is still catching up, so c may be outdated.
-//   - The log ends in m.term, but c comes from a bootstrap or from RecoverCluster. An operator
-//     wrote c on this server, and the leader may never have had it.
-//
-// An entry of a later term lifts the ban, since the record is then out of date. Such an entry may
-// come from RecoverCluster, from a run with a Raft library that does not keep this record, or from
-// a later leader, once the configuration has listed other voters.
-func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
-	if last.term == m.term {
-		return c.isFromBootstrapOrRecovery()
-	}
-	return last.term < m.term
 }
 
 // mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
@@ -435,31 +402,443 @@ func (n *node) rejoinLeader(leader serverRef) {
 	n.soleVoterGuard.recordFollowedLeader()
 }
 
-// --- Helpers
-
-// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
-// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
-// StableStore's key UnrestoredSnapshot.
-const followedLeaderFormat = "followed %d %d@%d %t"
-
-// String returns the record as the line of text that is kept in the StableStore.
-func (m followedLeader) String() string {
-	return fmt.Sprintf(followedLeaderFormat, m.term, m.knownSnapshot.index, m.knownSnapshot.term, m.isSnapshotNewlyReceived)
-}
-
-// parseFollowedLeader decodes a line of the StableStore that followedLeader.String has written. ok
-// is false for any other line.
-func parseFollowedLeader(line string) (m followedLeader, ok bool) {
-	_, err := fmt.Sscanf(line, followedLeaderFormat, &m.term, &m.knownSnapshot.index, &m.knownSnapshot.term, &m.isSnapshotNewlyReceived)
-	return m, err == nil
-}
-
-// isFromBootstrapOrRecovery reports whether a configuration comes from a bootstrap or from a
-// recovery's snapshot, and not from a leader. Both give their configuration the index 1.
-func (c configEntry) isFromBootstrapOrRecovery() bool { return c.index == 1 }
-
 // isSoleVoterIn reports whether this server is the only voter of a configuration.
 func (s *shared) isSoleVoterIn(c configEntry) bool {
 	isOther := func(member Server) bool { return member.Suffrage == Voter && member.ID != s.localID }
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
+}
+
+// This part lets servers that were clusters of one join each other without losing a write.
+//
+// Suppose that A and B were each bootstrapped as a cluster of one. A bootstrap uses term 1, so each
+// leads term 2. B commits the write x at index 3. Then A adds B, with a configuration entry that
+// also has index 3 and term 2. If B simply followed A, the two logs would seem to match. B would
+// keep x, which A never gets, and their states would differ for ever.
+//
+// To refuse every such leader is no answer, because some services start this way: one server adds
+// the others, or each adds all that it discovers. By then every server leads term 2 and has two
+// entries, its configuration and a no-op. This happens to work with hashicorp/raft, where a leader
+// follows any other leader, as long as the logs do not conflict.
+//
+// So B follows A only if that loses nothing. If B has neither commands nor a snapshot, it deletes
+// all entries but the first, and follows A in any term (see startOver). Otherwise B follows A only
+// while both lead term 2, and only if each of B's entries after the first two is in A's log at the
+// same index. In both cases B adopts A's cluster ID (R38), which is all that this guard stores. In
+// any other case B refuses A. The guard can't combine two different sets of writes, or compare more
+// than maxMergeEntries entries, and it does not keep A from adding a server that then refuses it.
+// By the following rule, A stays leader then, and can undo the addition.
+//
+// Leaders without IDs that advertise the same address look alike to a follower, so one of them must
+// give way even if it has followers (mayShareFollowerWith). That can't help once either has a command.
+//
+// R24: A membership change made by the only voter is committed, with all entries before it, by that
+// voter's own durable copy, since that server is in every majority before and after the change.
+// Before committing, the leader waits up to a HeartbeatTimeout for the new voter to respond, so a
+// successful call usually means that the new voter works (advanceCommit). Later entries need a
+// majority of the new voters. Until the second voter has stored the change, the first voter stays
+// leader, since nobody can be elected without it, and allows no membership change except one that
+// undoes the addition (pendingSecondVoter).
+
+// mergeState is a read-only view of a node. Its methods decide whether a server that was
+// bootstrapped as a cluster of one may join another leader's cluster.
+type mergeState struct {
+	shared    *shared
+	hardState hardState
+	leader    serverRef
+	log       *raftLog
+	configs   *configurations
+
+	isLeader bool
+
+	// changedAlone is the index of the last membership change that the leader made as the only
+	// voter, or 0.
+	changedAlone uint64
+
+	silentVoter *peer // the second voter, until it has stored that change; otherwise nil
+}
+
+// mergeState collects the state that decides whether this server, which may have led alone, can
+// join another leader's cluster.
+func (n *node) mergeState() mergeState {
+	v := mergeState{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
+	if l := n.leadership; l != nil {
+		v.isLeader, v.changedAlone, v.silentVoter = true, l.members.soleVoterChange, l.members.pendingSecondVoter()
+	}
+	return v
+}
+
+const (
+	// bootstrapEntries is the length of the log after a bootstrap and the first election: a
+	// configuration and a no-op.
+	bootstrapEntries = 2
+
+	// maxMergeEntries is how many entries beyond the first two the leader of a new one-server
+	// cluster may have and still merge with another cluster.
+	maxMergeEntries = 64
+)
+
+// hasLed reports whether this server led the current term as the only voter, appended entries in
+// it, and has since stopped leading. No other server of its cluster can lead that term. A server
+// that already follows a leader has started over, and its entries of this term are that leader's.
+func (n mergeState) hasLed() bool {
+	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hardState.term
+	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
+		n.hardState.vote.is(serverRef{n.shared.localID, n.shared.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.shared.localID})
+}
+
+// isNewWithShortLog reports whether this server leads its first term, has a short log, and has no
+// command or at most one other member. A log this short is entirely in memory, so it can be compared
+// with another leader's log.
+func (n mergeState) isNewWithShortLog() bool {
+	leadsFirstTerm := n.isLeader && n.hardState.term == bootstrapTerm+1
+	isLogShort := n.log.lastCompacted.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
+	return leadsFirstTerm && isLogShort && (!n.log.hasCommands || len(n.configs.latest().config.Servers) <= 2)
+}
+
+// mayJoin reports whether this newly bootstrapped leader may follow another leader of the same
+// term. If each has added the other, the one with the lower ID stays leader.
+func (n mergeState) mayJoin(from serverRef) bool {
+	if !n.isNewWithShortLog() || from == (serverRef{}) {
+		return false
+	}
+	switch latest := n.configs.latest().config; {
+	case len(latest.Servers) == 1, n.mayShareFollowerWith(from):
+		return true
+	case len(latest.Servers) == 2:
+		id := n.idOf(from)
+		return n.changedAlone == n.configs.latest().index && latest.isVoter(id) && id < n.shared.localID
+	default:
+		return false
+	}
+}
+
+// idOf returns a sender's ID. If the transport drops IDs, the second voter is known by its address.
+func (n mergeState) idOf(from serverRef) ServerID {
+	if from.id == "" && n.silentVoter != nil && dial.MayBeAt(from.addr, n.silentVoter.server.Address) {
+		return n.silentVoter.server.ID
+	}
+	return from.id
+}
+
+// mayShareFollowerWith reports whether this leader has no command, and a follower that may take a
+// rival for it, and so help both to commit. That needs a rival without an ID that advertises the
+// same address, such as [::]:7000.
+func (n mergeState) mayShareFollowerWith(rival serverRef) bool {
+	hasFollower := n.silentVoter == nil && len(n.configs.latest().config.Servers) > 1
+	return hasFollower && !n.log.hasCommands && rival.id == "" && n.leader.is(rival)
+}
+
+// mayMerge reports whether this server may follow a leader that has a different cluster ID, and
+// keep its log. The leader must then show that it has this server's commands too (see joins).
+func (n mergeState) mayMerge(term uint64, from serverRef) bool {
+	return term == n.hardState.term && n.mayJoin(from)
+}
+
+// givesWayTo reports whether this server has been alone, and gives way to the given leader if it
+// has no commands. If each has added the other, only one of them may give way. That is the one with
+// the lower term or else the higher ID, unless the other has refused it.
+func (n mergeState) givesWayTo(term uint64, from serverRef) bool {
+	configs := n.configsBefore(from)
+	if !n.shared.isAloneIn(configs) {
+		return false
+	}
+	losesTie := term == n.hardState.term && n.idOf(from) < n.shared.localID
+	if len(configs) == len(n.configs.list) || term > n.hardState.term || losesTie {
+		return true
+	}
+	refusal := n.silentVoter.failureLogs.last.err
+	return refusal != nil && isOtherCluster(refusal)
+}
+
+// configsBefore returns this server's configurations. If this server has added the given one as its
+// second voter, without success so far, the result lacks that change.
+func (n mergeState) configsBefore(added serverRef) []configEntry {
+	configs := n.configs.list
+	if n.silentVoter != nil && n.silentVoter.server.ID == n.idOf(added) {
+		return configs[:len(configs)-1]
+	}
+	return configs
+}
+
+// asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the
+// entries right after the bootstrap, which it needs in order to compare the two logs.
+func (n mergeState) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
+	endsAtBootstrap := req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
+	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || endsAtBootstrap
+	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
+}
+
+// tryAskForEntriesToMerge asks the sender for the start of its log, if this server has led a
+// cluster of its own and may have to merge with the sender's (R24). It reports whether it has
+// answered the request.
+func (n *node) tryAskForEntriesToMerge(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	if n.mergeState().asksForMore(req, from) {
+		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
+		// Ask for the entries that follow the bootstrap entry, to compare the logs.
+		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
+		// Send the cluster ID as provisional: the other leader would ignore a response with a
+		// different final ID.
+		resp.Cluster = uint64(n.currentClusterID().ID().Offer())
+		rpc.Respond(resp, nil)
+		return true
+	}
+	return false
+}
+
+// joins reports whether this newly bootstrapped leader can follow a rival leader without losing
+// entries. The rival's request must start right after the bootstrap entries, and must include all
+// of this server's later entries.
+func (n mergeState) joins(req *AppendEntriesRequest, from serverRef) bool {
+	if checkAppend(req) != nil {
+		return false
+	}
+	own := n.log.recent(bootstrapEntries+1, n.log.last.index, maxMergeEntries, requestBytes)
+	if req.PrevLogEntry != bootstrapEntries || len(req.Entries) < len(own) || bootstrapEntries+uint64(len(own)) < n.log.last.index {
+		return false
+	}
+	if n.mayShareFollowerWith(from) {
+		// The followers keep this server's entries in place of the rival's, so those must be no
+		// commands. A leader that has dialed itself gets its own entries.
+		theirs := req.Entries[:len(own)]
+		return !slices.ContainsFunc(theirs, func(e *Log) bool { return e.Type == LogCommand }) &&
+			!slices.EqualFunc(own, theirs, func(a, b *Log) bool { return bytes.Equal(a.Data, b.Data) })
+	}
+	isReplaced := slices.ContainsFunc(req.Entries[len(own):], func(e *Log) bool { return e.Type.isConfiguration() })
+	for i, e := range own {
+		if !n.isEquivalent(e, req.Entries[i], isReplaced) {
+			return false
+		}
+	}
+	return true
+}
+
+// isEquivalent reports whether two entries at the same index are equivalent. Two configurations may
+// differ in their addresses. isReplaced means that a later configuration replaces them, and then
+// their voters may differ too.
+func (n mergeState) isEquivalent(a, b *Log, isReplaced bool) bool {
+	if a.Term != b.Term || a.Type != b.Type {
+		return false
+	}
+	x, isConfiguration, err := entryConfiguration(a, n.shared.trans)
+	y, _, err2 := entryConfiguration(b, n.shared.trans)
+	if !isConfiguration || err != nil || err2 != nil {
+		return bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
+	}
+	return isReplaced || haveSameVoters(x, y)
+}
+
+// --- Starting over in another cluster
+
+// A server that has nothing to protect may leave its cluster for that of another leader (R38,
+// rule 9). Such a server has no command in its log, and is one of these:
+//
+//   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
+//   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader). The
+//     other members have then lost their stores, and have been bootstrapped again, or the leader
+//     was recovered (R48). A server that came through JoinCluster gives way only if its own term
+//     shows a recovery, and so does one that keeps the tokens of jobs (keepsTokens). If the others'
+//     leader is gone too, the server does the same for a listed candidate that has nothing to
+//     protect either; see guardInviteVoter.
+//   - It keeps its ID in memory, and a majority of its voters refuses that ID. It joins nobody by
+//     starting over, but becomes what a restart would make it; see isLeftBehind.
+//   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
+//     snapshot, which counts as possibly uncommitted again (R39), and with it the cluster ID and
+//     the required version.
+//
+// The server starts over: it deletes all entries after the first one or the snapshot. Entries of
+// two clusters may have the same index and term, so the logs cannot be compared. The old log could
+// also win an election against servers that have commands, or deny them a vote that they need.
+// For that reason the server gives up its ID, and reveals its term, only when the entries are gone
+// from its disk. The leader's requests wait until then.
+
+var errTooBusyToJoin = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
+
+// guardHold handles a request again when the server has started over. If that fails, it calls fail.
+func (n *node) guardHold(handle func(), fail func(error)) {
+	n.writer.whenSynced(func(err error) {
+		if err != nil {
+			fail(err)
+			return
+		}
+		handle()
+	})
+}
+
+// mayGiveUpLog reports whether this server has a log, and nothing in it that must be kept.
+func (n *node) mayGiveUpLog() bool {
+	return !n.log.hasCommands && n.log.last.index > 0 && !n.fsm.hasDurableChanges(n.log.firstEntry())
+}
+
+// mayStartOverFor reports whether a request comes from a server of another cluster for which this
+// server gives up its log.
+func (n *node) mayStartOverFor(cmd any) bool {
+	if !n.mayGiveUpLog() {
+		return false
+	}
+	theirs, isLeaders := clusterIDIn(cmd)
+	if !isLeaders && !isInvitation(cmd) {
+		return false
+	}
+	if n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
+		return false
+	}
+	from, term := n.senderOf(cmd), requestedTerm(cmd)
+	own := n.clusterGuard.record
+	switch lone := n.mergeState(); {
+	case from == serverRef{}:
+		return false
+	case n.log.snapshotEnd.index > 0:
+		return n.recoveryGuard.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+	case isLeaders && lone.givesWayTo(term, from):
+		hasOtherID := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID()
+		isRival := n.leadership != nil && term >= n.hardState.term
+		isOther := hasOtherID || isRival
+		return isOther && own.Recovery.Index == 0
+	default:
+		// A provisional ID may come from a deposed leader of this cluster.
+		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
+		mayLeave := n.admission.Load() == nil && !n.keepsTokens() || n.historyGuard.isRecoveredSince(n.log.last)
+		return isOther && mayLeave && n.liveLeader() == serverRef{} && n.recoveryGuard.listsLeader(from, term, serverRef{})
+	}
+}
+
+// guardKeepsClusterFrom reports whether this server has a final cluster ID, and would not start
+// over if the given leader of another cluster added it.
+func (n *node) guardKeepsClusterFrom(leader serverRef, term uint64) bool {
+	own, lone := n.clusterGuard.record, n.mergeState()
+	switch {
+	case own.Tag.Bound() == 0:
+		return false
+	case !n.mayGiveUpLog() || n.log.snapshotEnd.index > 0:
+		return true
+	case lone.shared.isAloneIn(lone.configsBefore(leader)):
+		return own.Recovery.Index != 0
+	default:
+		return !n.recoveryGuard.listsLeader(leader, term, n.liveLeader()) || n.admission.Load() != nil || n.keepsTokens()
+	}
+}
+
+// guardInviteVoter is called when a vote or pre-vote request has failed. If the voter has refused
+// this candidate's cluster ID, and the candidate has nothing to protect, it tells the voter so by a
+// pre-vote with an empty log. That needs no field of its own: no server with a log grants such a
+// pre-vote, so it is harmless to a voter that does not know its meaning. A candidate that the
+// others have left behind starts over instead.
+func (n *node) guardInviteVoter(id ServerID, err error) {
+	isRefused := err != nil && isOtherCluster(err)
+	hasState := n.log.hasCommands || n.log.snapshotEnd.index > 0
+	voter, isMember := n.configs.latest().config.find(id)
+	if !isRefused || hasState || n.admission.Load() != nil || !isMember {
+		return
+	}
+	n.campaign.strangers++
+	if n.isLeftBehind() {
+		n.startOver(serverRef{id, voter.Address}, n.hardState.term)
+	} else if n.preVoter != nil {
+		n.outbound.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term + 1}, nil)
+	}
+}
+
+// isLeftBehind reports whether a majority of the voters has refused this candidate's final ID in
+// the current campaign, as it does after it has restarted together and bootstrapped again. Crossed
+// names look the same, so it counts only if a restart would drop that ID too, and lose only no-ops.
+// The server is then as wary of strangers as any that was just bootstrapped (R38, rule 8).
+func (n *node) isLeftBehind() bool {
+	_, isInMemory := n.stable.(*InmemStore)
+	hasFirstMembers := n.configs.latest().index == 1
+	isRefused := n.campaign.strangers >= n.campaign.needed && n.clusterGuard.record.Tag.Bound() != 0
+	return isRefused && isInMemory && hasFirstMembers && !n.isFSMOrStoreBusy()
+}
+
+// isInvitation reports whether a request is a pre-vote with an empty log. By such a request, a
+// candidate without commands tells a voter that the voter has refused its cluster ID.
+func isInvitation(cmd any) bool {
+	req, ok := cmd.(*RequestPreVoteRequest)
+	return ok && req.LastLogIndex == 0
+}
+
+// startOver makes this server a follower that has only its first entry or its snapshot. The
+// argument term is that of the sender for which the server does so.
+func (n *node) startOver(sender serverRef, term uint64) {
+	first := n.log.firstEntry()
+	n.logger.Info("this server has no commands, and gives up its log for another cluster",
+		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
+	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+sender.String())
+	n.historyGuard.startOver()
+	n.lostDiskGuard.forget()
+	n.rewindTo(first)
+	n.soleVoterGuard.recordLeaderIfAlone(min(term, n.hardState.term)) // a higher term may yet be refused (R28)
+	n.clusterGuard.isStartingOver = true
+	n.writer.whenSynced(func(err error) {
+		n.clusterGuard.isStartingOver = false
+		if err == nil && n.log.snapshotEnd.index == 0 {
+			n.clusterGuard.giveUp(n.hardState.term)
+			n.versions.drop(&n.writer)
+		}
+	})
+}
+
+// rewindTo deletes the entries after the given one, although they may be committed. None of them
+// may be a command.
+func (n *node) rewindTo(last entryID) {
+	n.committedCalls.failThrough(math.MaxUint64, ErrLeadershipLost)
+	n.commitment.abandonAfter(last.index)
+	n.forwarding.commit = 0
+	if n.log.last.index > last.index {
+		n.truncate(last.index + 1)
+	}
+	n.rewindFSM(last)
+}
+
+// rewindFSM makes the given entry the last one that counts as applied. The FSM must be idle, and
+// must have applied no later command.
+func (n *node) rewindFSM(to entryID) {
+	f := n.fsm
+	// The new log says nothing about commands that were sent to the old leader.
+	f.awaited.Restored(math.MaxUint64, 0)
+	f.awaited.Restored(to.index, to.term)
+	if n.fsmWork.applying <= to.index {
+		return
+	}
+	f.last = to
+	n.fsmWork.continueAfter(to.index)
+	f.configuration.Store(n.configs.at(to.index).index)
+	f.applied.Store(to.index)
+	f.waiters.Advance(to.index)
+}
+
+// --- Helpers
+
+// isAloneIn reports whether this server is the only member in all of the given configurations.
+func (s *shared) isAloneIn(configs []configEntry) bool {
+	return !slices.ContainsFunc(configs, func(c configEntry) bool {
+		return slices.ContainsFunc(c.config.Servers, func(member Server) bool { return member.ID != s.localID })
+	})
+}
+
+// isMalformed reports whether a leader's request contradicts itself (R17).
+func isMalformed(cmd any) bool {
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		return checkAppend(req) != nil
+	case *InstallSnapshotRequest:
+		return req.checkIndexes() != nil
+	default:
+		return false
+	}
+}
+
+// hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
+// after the given entry. After a restart the FSM would skip the entries up to that index.
+func (f *fsmRunner) hasDurableChanges(after entryID) bool {
+	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > after.index
+}
+
+// isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
+// it is.
+func (n *node) isFSMOrStoreBusy() bool {
+	w := &n.fsmWork
+	isFSMOccupied := w.isBusy() || w.isStateUnknown() || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
+	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
+	isRestoring := n.leadership != nil && n.leadership.restore != nil
+	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
 }

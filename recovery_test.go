@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -13,10 +12,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 	"unicode/utf16"
 
 	"github.com/hashicorp/go-hclog"
@@ -327,584 +324,6 @@ func TestRecoverySurvivesEachFailedCall(t *testing.T) {
 				t.Errorf("%s, call %d (%v): the server has applied %v in term %d", tt.name, call, err, n.fsm.cmds, n.raft.hardState.term)
 			}
 		}
-	}
-}
-
-var errForeignState = errors.New("the state of another service")
-
-// choosyFSM refuses snapshots that begin with a given prefix. It never applies an entry twice, so
-// tests can also use it as an FSM that keeps its state on disk.
-type choosyFSM struct {
-	journal
-	last     entryID
-	refuses  string
-	discards bool // If set, the FSM erases its state before it refuses a snapshot.
-}
-
-func (f *choosyFSM) Apply(e *Log) any {
-	if e.Index <= f.last.index {
-		return nil
-	}
-	f.last = idOf(e)
-	return f.journal.Apply(e)
-}
-
-func (f *choosyFSM) Restore(rc io.ReadCloser) error {
-	var next journal
-	if err := next.Restore(rc); err != nil {
-		return err
-	}
-	if strings.HasPrefix(strings.Join(next.cmds, ""), f.refuses) {
-		if f.discards {
-			f.cmds, f.last = nil, entryID{}
-		}
-		return errForeignState
-	}
-	f.journal, f.last = next, entryID{}
-	return nil
-}
-
-type choosyDurableFSM struct{ *choosyFSM }
-
-func (f choosyDurableFSM) LastDurable() (uint64, uint64, error) {
-	return f.last.index, f.last.term, nil
-}
-
-func (f choosyDurableFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
-	err := f.Restore(rc)
-	if err == nil {
-		f.last = entryID{index, term}
-	}
-	return err
-}
-
-// rollbackStage is a cluster whose leader n1 has a choosyFSM, and has applied "a".
-type rollbackStage struct {
-	*stage
-	n1  *simNode
-	fsm *choosyFSM
-}
-
-var choosyKinds = []string{"memory", "NoSnapshotRestoreOnStart", "durable", "durable and atomic"}
-
-func newRollbackStage(t *testing.T, servers int, kind string) *rollbackStage {
-	s := &rollbackStage{stage: newStage(t), fsm: &choosyFSM{refuses: "foreign", discards: kind != "durable and atomic"}}
-	s.newFSM = func(n *simNode) FSM {
-		n.disk.hasRevocableSinks = true
-		switch {
-		case n.id != "n1":
-			return n.fsm
-		case strings.HasPrefix(kind, "durable"):
-			return choosyDurableFSM{s.fsm}
-		case kind == "memory":
-			s.fsm.cmds, s.fsm.last = nil, entryID{}
-		}
-		return s.fsm
-	}
-	conf := s.conf
-	s.conf = func(id ServerID) *Config {
-		c := conf(id)
-		c.NoSnapshotRestoreOnStart = id == "n1" && kind == "NoSnapshotRestoreOnStart"
-		return c
-	}
-	s.play("option leases=on", fmt.Sprint("cluster ", servers), "lead n1", "apply n1 a", "run")
-	s.n1 = s.node("n1")
-	return s
-}
-
-func (s *rollbackStage) play(commands ...string) {
-	for _, c := range commands {
-		s.do(strings.Fields(c))
-	}
-}
-
-func (s *rollbackStage) restore(state string) *restoreCall {
-	u := &restoreCall{meta: &SnapshotMeta{Size: int64(len(state))}, reader: strings.NewReader(state), aboveIndex: 1000, savesOldState: true}
-	u.future.init()
-	s.n1.step(u)
-	return u
-}
-
-func (s *rollbackStage) expect(cmds ...string) {
-	s.t.Helper()
-	if s.n1.raft == nil || !slices.Equal(s.fsm.cmds, cmds) {
-		s.t.Fatalf("n1 runs: %t; it has %q, want %q\n%s", s.n1.raft != nil, s.fsm.cmds, cmds, &s.log)
-	}
-}
-
-func (s *rollbackStage) expectRefused(u *restoreCall, noEffect bool) {
-	s.t.Helper()
-	if _, err := u.future.completed(); !errors.Is(err, errForeignState) || errors.Is(err, ErrNoEffect) != noEffect {
-		s.t.Fatalf("Restore: %v, want the FSM's error, without effect: %t", err, noEffect)
-	}
-}
-
-// While the FSM refuses a snapshot from Raft.Restore and is rolled back, clients write and read at
-// every step. All of these calls succeed, and the applied index never decreases.
-func TestRollback(t *testing.T) {
-	for _, kind := range choosyKinds {
-		for _, servers := range []int{1, 3} {
-			t.Run(fmt.Sprint(kind, "/", servers), func(t *testing.T) {
-				s := newRollbackStage(t, servers, kind)
-				u, want, r := s.restore("foreign"), []string{"a"}, s.n1.raft
-				var writes []*logFuture
-				reads := 0
-				for applied := r.appliedIndex(); !u.future.set.Load() && len(writes) < 1000; applied = r.appliedIndex() {
-					want = append(want, fmt.Sprint(len(want)))
-					writes = append(writes, s.n1.apply(want[len(want)-1]))
-					s.tick()
-					if r.appliedIndex() < applied {
-						t.Fatalf("the applied index went from %d to %d", applied, r.appliedIndex())
-					}
-					s.n1.read(func(_ uint64, err error) { must(t, err); reads++ })
-				}
-				s.play("run")
-				s.expectRefused(u, true)
-				s.expect(want...)
-				for _, f := range writes {
-					if done, err := f.completed(); !done || err != nil || reads != len(writes) {
-						t.Fatalf("write %s: %t, %v; %d of %d reads", f.log.Data, done, err, reads, len(writes))
-					}
-				}
-				s.restore("good")
-				s.play("run", "apply n1 b", "run")
-				s.expect("good", "b")
-			})
-		}
-	}
-}
-
-// An earlier write is committed at any step of a restore that the FSM refuses. The rollback never
-// takes that write back once it is applied.
-func TestRollbackKeepsLateCommit(t *testing.T) {
-	for steps, more := 0, true; more; steps++ {
-		s := newRollbackStage(t, 3, "memory")
-		s.play("hold n2", "hold n3", "apply n1 b", "run")
-		u, r := s.restore("foreign"), s.n1.raft
-		s.play(fmt.Sprint("run ", steps))
-		more = len(s.queue) > 0
-		s.play("release n2", "release n3")
-		for applied := r.appliedIndex(); s.tick(); applied = r.appliedIndex() {
-			if r.appliedIndex() < applied {
-				t.Fatalf("with a commit after %d steps, the applied index went from %d to %d", steps, applied, r.appliedIndex())
-			}
-		}
-		s.expectRefused(u, true)
-		s.expect("a", "b")
-	}
-}
-
-// During a rollback the FSM may be empty. Reads, lease reads and snapshots must not see that empty
-// state.
-func TestRollbackHidesTheEmptyFSM(t *testing.T) {
-	s := newRollbackStage(t, 1, "memory")
-	s.restore("foreign")
-	for len(s.fsm.cmds) > 0 && s.tick() {
-	}
-	if _, ok := s.n1.raft.leasedIndex(s.n1.clock); ok {
-		t.Error("the leader reads by its lease")
-	}
-	var read []string
-	s.n1.read(func(uint64, error) { read = s.fsm.cmds })
-	snapshot := s.n1.snapshot()
-	if s.n1.raft.snapshotSchedule.isTaking {
-		t.Error("a snapshot has begun")
-	}
-	s.play("run")
-	if done, err := snapshot.completed(); !done || err != nil || len(read) != 1 {
-		t.Errorf("read %q; snapshot: %t, %v", read, done, err)
-	}
-}
-
-// The FSM refuses a restore, and a crash or a change of leader interrupts the process at an
-// arbitrary step. The cluster keeps its state. The refused snapshot is not restored later either,
-// even if the FSM would accept it by then.
-func TestRollbackInterrupted(t *testing.T) {
-	for _, tt := range []struct {
-		name    string
-		servers int
-		fault   []string
-		leader  string
-	}{
-		{"crash of the only server", 1, []string{"crash n1", "start n1"}, "n1"},
-		{"crash", 3, []string{"crash n1", "start n1"}, "n2"},
-		{"deposed", 3, []string{"deliver n2 n1 beat term=3"}, "n2"},
-	} {
-		for _, kind := range choosyKinds {
-			t.Run(tt.name+"/"+kind, func(t *testing.T) {
-				for steps, more := 0, true; more; steps++ {
-					s := newRollbackStage(t, tt.servers, kind)
-					s.restore("foreign")
-					s.play(fmt.Sprint("run ", steps))
-					more = len(s.queue) > 0
-					s.play(tt.fault...)
-					s.play("lead "+tt.leader, "apply "+tt.leader+" b", "wait 2s "+tt.leader)
-					s.expect("a", "b")
-					s.fsm.refuses = "nothing"
-					s.play("crash n1", "start n1", "lead n1")
-					s.expect("a", "b")
-				}
-			})
-		}
-	}
-}
-
-// If the node cannot take a snapshot of the FSM before a restore, the rollback rebuilds the FSM's
-// state from the previous snapshot and the log.
-func TestRollbackWithoutFreshSnapshot(t *testing.T) {
-	for _, fault := range []string{"fails", "hangs"} {
-		s := newRollbackStage(t, 1, "memory")
-		s.play("snapshot n1", "run", "apply n1 b", "run")
-		s.n1.raft.snapshotSchedule.isTaking = fault == "hangs"
-		u := s.restore("foreign")
-		s.play("run 1", "fail n1 create enospc", "run", "wait 11m", "tick n1", "run")
-		s.expectRefused(u, true)
-		s.expect("a", "b")
-	}
-}
-
-// If a rollback fails, the node stops, and does not claim that the restore had no effect. The node
-// recovers at its next start.
-func TestRollbackFails(t *testing.T) {
-	for name, fault := range map[string]func(*rollbackStage){
-		"third-party store":    func(s *rollbackStage) { s.n1.disk.hasRevocableSinks = false },
-		"removal fails":        func(s *rollbackStage) { s.tick(); s.n1.disk.hasRevocableSinks = false },
-		"no snapshot":          func(s *rollbackStage) { s.play("run 1", "fail n1 create enospc") },
-		"own state is refused": func(s *rollbackStage) { s.fsm.refuses = "" },
-	} {
-		for _, kind := range choosyKinds[:3] {
-			t.Run(name+"/"+kind, func(t *testing.T) {
-				s := newRollbackStage(t, 1, kind)
-				u := s.restore("foreign")
-				fault(s)
-				s.play("run")
-				if s.expectRefused(u, false); s.n1.raft != nil {
-					t.Fatal("n1 has not stopped")
-				}
-				s.fsm.refuses = "foreign"
-				s.play("start n1", "lead n1")
-				s.expect("a")
-			})
-		}
-	}
-}
-
-// If a DurableFSM is ahead of the newest snapshot after a restart, the server can take a new
-// snapshot even though no entry has been applied since the restart. Otherwise Backup would fall
-// back to the old snapshot.
-func TestDurableStateIsNewAfterRestart(t *testing.T) {
-	s := newRollbackStage(t, 1, "durable")
-	s.play("snapshot n1", "run", "apply n1 b", "run", "crash n1", "start n1")
-	f := s.n1.snapshot()
-	s.play("run")
-	if done, err := f.completed(); !done || err != nil {
-		t.Errorf("Snapshot is done: %t, error %v; want success", done, err)
-	}
-}
-
-// A start removes the snapshots that the FSM has refused, and keeps those that it has merely not
-// restored yet.
-func TestStartRemovesRefusedSnapshots(t *testing.T) {
-	store, err := NewFileSnapshotStore(t.TempDir(), 3, io.Discard)
-	must(t, err)
-	var ids []string
-	for index := range uint64(2) {
-		sink, err := store.Create(1, index+1, 1, Configuration{}, 0, simTransport{})
-		must(t, err)
-		must(t, sink.Close())
-		ids = append(ids, sink.ID())
-	}
-	(&logBase{passedOver: ids[1:2]}).removePassedOver(store)
-	if left, err := store.List(); err != nil || len(left) != 1 || left[0].ID != ids[0] {
-		t.Errorf("the store has %d snapshots (%v), want only %s", len(left), err, ids[0])
-	}
-}
-
-// An FSM without a usable state applies nothing, so RestoreBackup must not wait for it to catch up.
-func TestRestoreBackupDoesNotWaitForAnUnusableFSM(t *testing.T) {
-	l := staged(t, "cluster 3").node("n1").raft.leadership
-	sink, err := createSnapshot(NewInmemSnapshotStore(), entryID{100, l.term}, l.node.configs.latest(), l.node.trans)
-	must(t, err)
-	call := &restoreCall{sink: sink, savesOldState: true}
-	l.node.fsmWork.unusableErr, l.node.commit = errBrokenFSM, l.node.appliedIndex()+1
-	if l.node.saveOldState(call); call.savingOldStateSince.IsZero() {
-		t.Error("the restore waits for the FSM to apply the committed entries")
-	}
-}
-
-// A snapshot is synced in small pieces for the sake of the log's writes, which a restore discards or
-// holds up. RestoreBackup writes two snapshots: the backup, and the state to roll back to.
-func TestRestoreSyncsInLargePieces(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
-		const pieces, piece = 8, 256 << 10
-		var syncs atomic.Int64
-		disk, store, fsm := crashtest.NewDisk(), NewInmemStore(), new(sizedServer)
-		disk.Before = func(op, path string) error {
-			if op == "sync" && filepath.Base(path) == stateName {
-				syncs.Add(1)
-			}
-			return nil
-		}
-		snaps, err := openFileSnapshotStore(disk, "/data", 2, hclog.NewNullLogger())
-		must(t, err)
-		snaps.files.Flush = piece
-		fsm.state.Store(pieces * piece)
-		conf := DefaultConfig()
-		conf.LocalID, conf.Logger = "a", hclog.NewNullLogger()
-		addr, trans := NewInmemTransport("a")
-		must(t, BootstrapCluster(conf, store, store, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
-		r, err := NewRaft(conf, fsm, store, store, snaps, trans)
-		must(t, err)
-		defer func() { must(t, r.Shutdown().Error()) }()
-		<-r.LeaderCh()
-		count := func(call func() error) int64 {
-			must(t, r.Apply(nil, 0).Error())
-			syncs.Store(0)
-			must(t, call())
-			return syncs.Load()
-		}
-
-		var backup bytes.Buffer
-		if got := count(func() error { return r.Backup(t.Context(), &backup) }); got < pieces/2 {
-			t.Errorf("a snapshot beside the log's writes takes only %d syncs", got)
-		}
-		meta := &SnapshotMeta{Version: SnapshotVersionMax, Size: pieces * piece}
-		if got := count(func() error { return r.Restore(meta, bytes.NewReader(make([]byte, meta.Size)), 0) }); got != 1 {
-			t.Errorf("Restore takes %d syncs, want 1", got)
-		}
-		if got := count(func() error { return r.RestoreBackup(t.Context(), &backup) }); got != 2 {
-			t.Errorf("RestoreBackup takes %d syncs, want 2", got)
-		}
-	})
-}
-
-// pickyFSM is an FSM that refuses snapshots that contain "bad".
-type pickyFSM struct{ journal }
-
-func (p *pickyFSM) Restore(rc io.ReadCloser) error {
-	b, err := io.ReadAll(rc)
-	if err == nil && strings.Contains(string(b), "bad") {
-		return errors.New("picky: unknown format")
-	}
-	if err != nil {
-		return err
-	}
-	return p.journal.Restore(io.NopCloser(strings.NewReader(string(b))))
-}
-
-// The cluster still accepts writes after the leader's FSM has refused a user's snapshot.
-func TestBadUserRestoreDoesNotKillTheCluster(t *testing.T) {
-	s := newStage(t)
-	do := func(args ...string) { s.do(args) }
-	do("cluster", "3")
-	for _, n := range s.nodes {
-		n.raft.fsm.fsm = &pickyFSM{}
-	}
-	do("lead", "n1")
-	n1 := s.node("n1")
-	n1.apply("a")
-	s.run(nil)
-	do("restore", "n1", "bad")
-	s.run([]string{"2000"})
-	do("results")
-	for range 100 { // The loop advances the clock by ten seconds and fires the timers.
-		s.now = s.now.Add(1e8)
-		for _, id := range s.ids {
-			if n := s.node(string(id)); n.raft != nil {
-				n.step(timeoutEvent{})
-			}
-			s.run([]string{"1000"})
-		}
-	}
-	for _, id := range s.ids {
-		n := s.nodes[id]
-		if n.raft == nil || n.raft.state != Leader {
-			continue
-		}
-		f := n.apply("after")
-		s.run([]string{"1000"})
-		done, err := f.completed()
-		if done && err == nil {
-			return // The cluster still accepts writes.
-		}
-		t.Logf("%s leads; Apply: done %v, error %v", id, done, err)
-	}
-	for _, n := range s.nodes {
-		if n.raft != nil {
-			t.Logf("%s: broken FSM %v, log %v", n.id, n.raft.fsmWork.isStateUnknown(), n.raft.log.last)
-		}
-	}
-	t.Error("after a Restore of a bad snapshot no write completes any more, on any leader")
-}
-
-// A user's restore never becomes visible if the leadership ends before its snapshot is closed.
-func TestAbandonedRestoreIsNotSent(t *testing.T) {
-	// This is the index in the metadata of the user's snapshot.
-	for _, index := range []uint64{0, 100} {
-		t.Run(fmt.Sprint(index), func(t *testing.T) { testAbandonedRestore(t, index) })
-	}
-}
-
-func testAbandonedRestore(t *testing.T, index uint64) {
-	defer func() {
-		if e := recover(); e != nil {
-			t.Errorf("the leader crashed: %v", e)
-		}
-	}()
-	s := newStage(t)
-	do := func(args ...string) { s.do(args) }
-	do("cluster", "3")
-	do("lead", "n1")
-	n1 := s.node("n1")
-	for _, c := range []string{"a", "b", "c"} {
-		n1.apply(c)
-		s.run(nil)
-	}
-	n1.snapshot() // The snapshot also compacts n1's log.
-	s.run(nil)
-	u := &restoreCall{meta: &SnapshotMeta{Version: 1, Index: index, Size: 4}, reader: strings.NewReader("evil")}
-	u.future.init()
-	n1.step(u)
-	s.tick() // The snapshot is written, but the main loop does not know that yet.
-	beat := &AppendEntriesRequest{RPCHeader: RPCHeader{3, []byte("n2"), []byte("addr-n2")}, Term: 3, Leader: []byte("addr-n2")}
-	n1.receive(beat, nil, func(any, error) {}) // A newer leader deposes n1.
-	s.run(nil)
-	if len(n1.fsm.cmds) != 3 {
-		t.Fatal("the Restore was carried out")
-	}
-	do("cut", "n3")
-	do("wipe", "n3")
-	do("lead", "n1")
-	n1.apply("d")
-	s.run(nil)
-	do("heal")
-	must(t, s.node("n3").start())
-	for range 20 {
-		s.now = s.now.Add(1e8)
-		n1.step(timeoutEvent{})
-		s.run([]string{"500"})
-	}
-	if slices.Contains(s.node("n3").fsm.cmds, "evil") {
-		t.Errorf("n3 has the state of a Restore that never happened: %v, others have %v", s.node("n3").fsm.cmds, n1.fsm.cmds)
-	}
-}
-
-// An abandoned restore does not hide the entries that the node acknowledged afterwards, even after
-// a restart.
-func TestAbandonedRestoreDoesNotEatTheLog(t *testing.T) {
-	s := newStage(t)
-	do := func(args ...string) { s.do(args) }
-	do("cluster", "3")
-	do("lead", "n1")
-	n1 := s.node("n1")
-	for _, c := range []string{"a", "b", "c"} {
-		n1.apply(c)
-		s.run(nil)
-	}
-	u := &restoreCall{meta: &SnapshotMeta{Version: 1, Size: 4}, reader: strings.NewReader("evil")}
-	u.future.init()
-	n1.step(u)
-	s.tick() // The snapshot is written, but the main loop does not know that yet.
-	beat := &AppendEntriesRequest{RPCHeader: RPCHeader{3, []byte("n2"), []byte("addr-n2")}, Term: 3, Leader: []byte("addr-n2")}
-	n1.receive(beat, nil, func(any, error) {}) // A newer leader deposes n1.
-	s.run(nil)
-	do("cut", "n3")
-	do("lead", "n2")
-	f := s.node("n2").apply("d") // Only n1 and n2 can commit this write.
-	s.run(nil)
-	if done, err := f.completed(); !done || err != nil {
-		t.Fatal(done, err)
-	}
-	n1.crash()
-	must(t, n1.start())
-	if term, ok := n1.raft.log.term(f.log.Index); !ok || term != f.log.Term {
-		t.Errorf("n1 acknowledged %v and has forgotten it: its log is %v behind snapshot %v", idOf(f.log), n1.raft.log.last, n1.raft.log.snapshotEnd)
-	}
-}
-
-// During Raft.Restore there is a moment when the snapshot is stored but the old log has not been
-// discarded yet. The node then grants no vote and acknowledges no entry, because an acknowledged
-// entry would be discarded with the old log.
-func TestForkingNodePromisesNothing(t *testing.T) {
-	s := newStage(t)
-	do := func(args ...string) { s.do(args) }
-	do("cluster", "3")
-	do("lead", "n1")
-	do("holdfsm", "n1")
-	n1 := s.node("n1")
-	do("restore", "n1", "a,b")
-	s.run(nil)
-	if len(n1.disk.snaps) != 1 || !n1.raft.log.contains(n1.raft.log.last) || n1.raft.log.snapshotEnd.index != 0 {
-		t.Fatalf("bad setup: %d snapshots, and the log ends at %v after the snapshot %v", len(n1.disk.snaps), n1.raft.log.last, n1.raft.log.snapshotEnd)
-	}
-	h := RPCHeader{3, []byte("n2"), []byte("addr-n2")}
-	n1.receive(&RequestVoteRequest{RPCHeader: h, Term: 9, Candidate: h.Addr, LastLogIndex: 99, LastLogTerm: 8, LeadershipTransfer: true}, nil,
-		func(resp any, err error) {
-			if r, ok := resp.(*RequestVoteResponse); ok && r.Granted {
-				t.Error("the node granted a vote during a restore")
-			}
-		})
-	prev := n1.raft.log.last
-	n1.receive(&AppendEntriesRequest{RPCHeader: h, Term: 9, Leader: h.Addr, PrevLogEntry: prev.index, PrevLogTerm: prev.term,
-		Entries: []*Log{{Index: prev.index + 1, Term: 9}}}, nil,
-		func(resp any, err error) {
-			if r, ok := resp.(*AppendEntriesResponse); ok && r.Success {
-				t.Error("the node acknowledged an entry during a restore")
-			}
-		})
-	s.run(nil)
-	do("release", "n1")
-	s.run(nil)
-	if n1.raft.isRestoringUserSnapshot || n1.raft.log.snapshotEnd.index == 0 {
-		t.Errorf("the snapshot is not the log's base: %v", n1.raft.log.snapshotEnd)
-	}
-}
-
-// Restore refuses nil metadata, a nil reader and an index that would overflow.
-func TestRestoreArguments(t *testing.T) {
-	s := newStage(t)
-	s.do([]string{"cluster", "1"})
-	r := s.node("n1").raft
-	for _, tt := range []struct {
-		meta   *SnapshotMeta
-		reader io.Reader
-	}{
-		{nil, strings.NewReader("")},
-		{&SnapshotMeta{Version: 1}, nil},
-		{&SnapshotMeta{Version: 1, Index: 1<<64 - 1}, strings.NewReader("")},
-	} {
-		if err := r.api.Restore(tt.meta, tt.reader, 0); err == nil {
-			t.Errorf("Restore(%v, %v) is accepted", tt.meta, tt.reader)
-		}
-	}
-}
-
-// After a restore, the log continues at an index that the original cluster cannot have reached,
-// even if that cluster kept writing after the backup. Services use indexes as version numbers, so
-// no index may be used twice.
-func TestIndexesAfterARestore(t *testing.T) {
-	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	begin := indexAboveBackup(1000, now)
-	const busy = 900_000 // This is the write rate of a very busy cluster, per second.
-	backup := begin + 100
-	later := 24 * time.Hour
-	if used := begin + busy*uint64(later/time.Second); indexAboveBackup(backup, now.Add(later)) <= used {
-		t.Errorf("a backup at %d is restored below %d, which was used after it", backup, used)
-	}
-	if far := uint64(1) << 60; indexAboveBackup(far, now) <= far {
-		t.Error("a backup is restored below its own index")
-	}
-}
-
-// Raft.Restore waits until the first entry of the leader's term is committed (R8). A restore moves
-// the commit index past that entry, so restoring sooner would make the entry seem committed before
-// a majority has it.
-func TestRestoreWaitsForOwnEntry(t *testing.T) {
-	l := staged(t, "cluster 3").node("n1").raft.leadership
-	l.restore = &restoreCall{sink: new(cancelledSink)}
-	l.node.commit = l.firstIndexOfTerm - 1
-	if l.advanceRestore(); l.restore.isClosingSink {
-		t.Error("the snapshot was closed before the leader's first entry was committed")
 	}
 }
 
@@ -1447,5 +866,585 @@ func TestRecoverClusterWithUnreadableRecords(t *testing.T) {
 		if err := RecoverCluster(testConfig(), nil, d, stable, d.snaps(t), addrTransport{}, configOf("a")); !errors.Is(err, errInjected) {
 			t.Errorf("unreadable key %s: got error %v, want the injected one", key, err)
 		}
+	}
+}
+
+// leftoverDisk is a stumblingDisk with a snapshot that can't be read during the recovery.
+type leftoverDisk struct {
+	*stumblingDisk
+	unreadable string
+	isHidden   bool // that snapshot is not even listed
+}
+
+func (d leftoverDisk) List() ([]*SnapshotMeta, error) {
+	listed, err := d.stumblingDisk.List()
+	return slices.DeleteFunc(listed, func(meta *SnapshotMeta) bool { return d.isHidden && meta.ID == d.unreadable }), err
+}
+
+func (d leftoverDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	if id == d.unreadable {
+		return nil, nil, syscall.ENOMEM
+	}
+	return d.stumblingDisk.Open(id)
+}
+
+// leftovers are what an earlier snapshot can leave on a server whose snapshot has the command a,
+// and whose log ends with b, at 4@2. Each function returns the ID of the snapshot that the recovery
+// can't read.
+var leftovers = map[string]func(*stage, *snapshotRecord) string{
+	"an unrestored snapshot": func(s *stage, record *snapshotRecord) string {
+		meta := s.storeStraySnapshot(entryID{9, 3})
+		record.ParseLines([]string{meta.ID})
+		return meta.ID
+	},
+	"a snapshot that was being closed": func(s *stage, record *snapshotRecord) string {
+		record.ParseLines([]string{"closing 9@3"})
+		return s.storeStraySnapshot(entryID{9, 3}).ID
+	},
+	"a renamed snapshot": func(s *stage, record *snapshotRecord) string {
+		record.ParseLines([]string{"former", "listed 9@3 former"})
+		return s.storeStraySnapshot(entryID{9, 3}).ID
+	},
+	"a refused snapshot at the last entry": func(s *stage, record *snapshotRecord) string {
+		s.node("n1").disk.hasRevocableSinks = true // so that the start deletes it
+		record.ParseLines(refusalLines(s.storeStraySnapshot(entryID{4, 2})))
+		return ""
+	},
+	"a refused snapshot, and a sink at the last entry": func(s *stage, record *snapshotRecord) string {
+		record.ParseLines(append(refusalLines(s.storeStraySnapshot(entryID{9, 3})), "closing 4@2"))
+		return ""
+	},
+}
+
+func refusalLines(meta *SnapshotMeta) []string {
+	return []string{meta.ID, "refused " + meta.ID, fmt.Sprintf("listed %v %s", lastEntryOf(meta), meta.ID)}
+}
+
+// storeStraySnapshot gives the stopped server n1 a snapshot with the old members.
+func (s *stage) storeStraySnapshot(last entryID) *SnapshotMeta {
+	n := s.node("n1")
+	n.disk.numbers[string(keyCurrentTerm)] = last.term
+	sink, err := createSnapshot(n.disk, last, configEntry{1, n.disk.snaps[0].meta.Configuration}, simTransport{n})
+	must(s.t, err)
+	_, err = io.WriteString(sink, "stray")
+	must(s.t, errors.Join(err, sink.Close()))
+	return &n.disk.snaps[len(n.disk.snaps)-1].meta
+}
+
+// stageWithLeftover returns a stage whose server n1 is stopped, and the disk for its recovery.
+func stageWithLeftover(t *testing.T, leave func(*stage, *snapshotRecord) string) (*stage, leftoverDisk) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
+	disk := s.node("n1").disk
+	record, err := loadSnapshotRecord(disk)
+	must(t, err)
+	unreadable := leave(s, &record)
+	must(t, record.save(disk))
+	return s, leftoverDisk{&stumblingDisk{simDisk: disk}, unreadable, false}
+}
+
+var onlyN1 = Configuration{[]Server{{Voter, "n1", addrOf("n1")}}}
+
+// Each call of the recovery fails in turn. If it returns nil all the same, or when it is repeated,
+// the next two starts must use it.
+func TestStartUsesTheRecoveryDespiteLeftovers(t *testing.T) {
+	for name, leave := range leftovers {
+		for _, hasFSM := range []bool{true, false} {
+			for call, hasFailed := 1, true; hasFailed; call++ {
+				s, d := stageWithLeftover(t, leave)
+				n := s.node("n1")
+				d.failIn, d.fail = call, func(string) error { return d.stumble() }
+				attempt := func() error {
+					var fsm FSM
+					if hasFSM {
+						fsm = stumblingJournal{new(journal), d.stumblingDisk}
+					}
+					return RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, onlyN1)
+				}
+				err := attempt()
+				hasFailed, d.failIn = d.failIn <= 0, 0
+				if err != nil {
+					if again := attempt(); again != nil {
+						t.Fatalf("%s, FSM %v, call %d (%v): the repetition fails: %v", name, hasFSM, call, err, again)
+					}
+				}
+				must(t, n.start())
+				if members := n.raft.configs.latest().config.Servers; len(members) != 1 {
+					t.Fatalf("%s, FSM %v, call %d (%v): the server starts with %v", name, hasFSM, call, err, members)
+				}
+				s.perform("lead n1", "apply n1 c", "run", "crash n1")
+				must(t, n.start())
+				if s.perform("lead n1"); !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) {
+					t.Fatalf("%s, FSM %v, call %d (%v): the server has applied %v", name, hasFSM, call, err, n.fsm.cmds)
+				}
+			}
+		}
+	}
+}
+
+func TestStartPassesOverASnapshotThatWasHiddenFromTheRecovery(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+		n := s.node("n1")
+		d.isHidden = true
+		must(t, RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, onlyN1))
+		must(t, n.start())
+		if members := n.raft.configs.latest().config.Servers; len(members) != 1 {
+			t.Errorf("FSM %v: the server starts with %v", fsm != nil, members)
+		}
+	}
+}
+
+// damagedJournal is an FSM and a store in which one snapshot's metadata can't be read.
+type damagedJournal struct {
+	*journal
+	leftoverDisk
+}
+
+func (j damagedJournal) damaged() []*SnapshotMeta {
+	meta, _, _ := j.simDisk.Open(j.unreadable)
+	return []*SnapshotMeta{meta}
+}
+
+func TestStartRemembersAnUnrestoredSnapshotThatItCannotList(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	d.isHidden = true
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	s.perform("start n1", "run", "crash n1")
+	s.newFSM = nil
+	s.expect("last=4@2", "start n1", "status n1")
+}
+
+// The server would go on empty, and a later start would put the snapshot in place of its new log.
+func TestStartRefusesWhileItsOnlySnapshotCannotBeRead(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	d.isHidden, d.hasRevocableSinks, d.snaps, d.entries = true, true, d.snaps[1:], nil
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	if err := s.node("n1").start(); !errors.Is(err, errOnlyCopy) {
+		t.Fatalf("the start returns %v", err)
+	}
+	s.newFSM = nil
+	s.expect("applied=[stray]", "start n1", "status n1")
+}
+
+// The log is behind the newest snapshot, so the older one is not tried.
+func TestRecoveryKeepsItsTextIfASnapshotCannotBeRead(t *testing.T) {
+	s, n := behind(t, new(journal), true)
+	s.perform("wait 1s n1", "crash n3")
+	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, n.disk.snaps[1].meta.ID, false}
+	const want = "failed to restore any of the available snapshots: failed to load any existing snapshots: snapshot 2-7-2 can't be read"
+	if err := RecoverCluster(s.conf(n.id), new(journal), d, d, d, nil, onlyN1); !strings.HasPrefix(fmt.Sprint(err), want) {
+		t.Errorf("the recovery returns %v", err)
+	}
+}
+
+// unopenedJournal is an FSM and a store in which one snapshot is listed, but can't be read.
+type unopenedJournal struct {
+	*journal
+	leftoverDisk
+}
+
+// stageWithKeptState returns a stage whose stopped server n1 has NoSnapshotRestoreOnStart, its whole
+// log, and one snapshot, which it may have restored before it crashed.
+func stageWithKeptState(t *testing.T) (*stage, leftoverDisk) {
+	s := newStage(t).perform("option trailing=10", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
+	d := leftoverDisk{&stumblingDisk{simDisk: s.node("n1").disk}, s.storeStraySnapshot(entryID{9, 3}).ID, false}
+	d.snaps = d.snaps[1:]
+	storeRecord(t, d, "", d.unreadable)
+	conf := s.conf("n1")
+	conf.NoSnapshotRestoreOnStart = true
+	s.conf = func(ServerID) *Config { return conf }
+	return s, d
+}
+
+func TestStartDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
+	race.Synctest(t, testStartWithKeptState) // a start repeats a failing Open for seconds
+}
+
+func testStartWithKeptState(t *testing.T) {
+	for name, faulty := range map[string]func(leftoverDisk) FSM{
+		"the FSM fails":              func(leftoverDisk) FSM { return &durableFSM{refuses: 1} },
+		"the state can't be read":    func(d leftoverDisk) FSM { return unopenedJournal{new(journal), d} },
+		"the metadata can't be read": func(d leftoverDisk) FSM { d.isHidden = true; return damagedJournal{new(journal), d} },
+	} {
+		for _, hasPassed := range []bool{true, false} {
+			s, d := stageWithKeptState(t)
+			n := s.node("n1")
+			s.newFSM = func(*simNode) FSM { return faulty(d) }
+			if err := n.start(); !errors.Is(err, errMayBeRestored) {
+				t.Errorf("%s: the start returns %v", name, err)
+			} else if hasPassed {
+				s.newFSM = nil
+				s.expect("applied=[stray]", "start n1", "status n1")
+			} else { // the operator follows the advice
+				s.conf(n.id).NoSnapshotRestoreOnStart = false
+				s.perform("start n1", "run", "crash n1")
+				s.newFSM = nil
+				s.expect("applied=[a b]", "start n1", "heal", "lead n2", "wait 1s n2", "status n1")
+			}
+		}
+	}
+}
+
+// No attempt to use the snapshot has logged a cause, so the error names it.
+func TestStartSaysThatTheStoreHasLostAnInterruptedSnapshot(t *testing.T) {
+	s, n := keptFollower(t, new(durableFSM))
+	n.holdFSM = true
+	s.perform("deliver n1 n2 snapshot term=2 last=9@2 a", "crash n2")
+	n.disk.snaps = nil
+	if err := n.start(); !errors.Is(err, errMayBeRestored) || !strings.Contains(err.Error(), "has lost or hidden") {
+		t.Errorf("the start returns %v", err)
+	}
+}
+
+func TestRecoveryDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithKeptState(t)
+		d.isHidden = true
+		err := RecoverCluster(s.conf("n1"), fsm, d, d, damagedJournal{leftoverDisk: d}, simTransport{s.node("n1")}, onlyN1)
+		if !errors.Is(err, errMayBeRestored) {
+			t.Errorf("FSM %v: the recovery returns %v", fsm != nil, err)
+		}
+		s.expect("applied=[stray]", "start n1", "status n1")
+	}
+}
+
+// The refusal advises a recovery with an empty FSM and without the setting.
+func TestRecoveryWorksOnceTheKeptStateIsGivenUp(t *testing.T) {
+	s, d := stageWithKeptState(t)
+	d.isHidden, s.conf("n1").NoSnapshotRestoreOnStart = true, false
+	must(t, RecoverCluster(s.conf("n1"), new(journal), d, d, damagedJournal{leftoverDisk: d}, simTransport{s.node("n1")}, onlyN1))
+	s.expect("applied=[a b]", "start n1", "status n1")
+}
+
+// Without a snapshot to go back to, a restart resets only an FSM that does not keep its state.
+func TestFailedRollbackSaysWhenToEmptyTheFSM(t *testing.T) {
+	for _, keepsState := range []bool{true, false} {
+		s := newStage(t)
+		conf := s.conf
+		s.conf = func(id ServerID) *Config { c := conf(id); c.NoSnapshotRestoreOnStart = keepsState; return c }
+		s.newFSM = func(*simNode) FSM { return &durableFSM{refuses: 1} }
+		r := s.perform("cluster 1", "lead n1", "apply n1 a").node("n1").raft
+		s.perform("restore n1 x")
+		if r.failure == nil || strings.Contains(r.failure.Error(), "empty its state") != keepsState {
+			t.Errorf("with NoSnapshotRestoreOnStart=%v the node stops with %v", keepsState, r.failure)
+		}
+	}
+}
+
+// forgetfulDisk is a store that lists no snapshot that ends at 4@2, and may not open one either.
+type forgetfulDisk struct {
+	leftoverDisk
+	opensIt bool
+}
+
+func (d forgetfulDisk) List() ([]*SnapshotMeta, error) {
+	listed, err := d.leftoverDisk.List()
+	return slices.DeleteFunc(listed, func(meta *SnapshotMeta) bool { return meta.Index == 4 }), err
+}
+
+func (d forgetfulDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := d.leftoverDisk.Open(id)
+	if err == nil && meta.Index == 4 && !d.opensIt {
+		return nil, nil, fs.ErrNotExist
+	}
+	return meta, state, err
+}
+
+func TestRecoveryKeepsTheLogIfTheStoreDropsItsSnapshot(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	err := RecoverCluster(s.conf("n1"), new(journal), d, d, forgetfulDisk{d, false}, simTransport{s.node("n1")}, onlyN1)
+	if last, _ := d.LastIndex(); err == nil || !strings.Contains(err.Error(), d.unreadable) || last != 4 {
+		t.Errorf("the recovery returns %v, and the log ends at %d", err, last)
+	}
+}
+
+func TestStartFindsARecoverysSnapshotThatAStrayHides(t *testing.T) {
+	s, d := stageWithLeftover(t, leftovers["an unrestored snapshot"])
+	snaps, trans, fsm := forgetfulDisk{d, true}, simTransport{s.node("n1")}, new(journal)
+	must(t, RecoverCluster(s.conf("n1"), new(journal), d, d, snaps, trans, onlyN1))
+	n, err := newNode(s.conf("n1"), fsm, d, d, snaps, trans)
+	must(t, err)
+	if members := n.configs.latest().config.Servers; len(members) != 1 || !slices.Equal(fsm.cmds, []string{"a", "b"}) {
+		t.Errorf("the server starts with the members %v and the state %v", members, fsm.cmds)
+	}
+}
+
+// A start after a crash during Persist goes on from that snapshot if the FSM keeps its state.
+func TestUnfinishedSnapshotCanBeReplacedBeforeAnythingIsApplied(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1")
+	n := s.node("n1")
+	meta := n.disk.snaps[0].meta
+	editSnapshotRecord(n.disk, func(items recordItems) recordItems { return append(items, failedByIDItem(lastEntryOf(&meta), meta.ID)) })
+	conf := s.conf(n.id)
+	conf.NoSnapshotRestoreOnStart = true
+	s.conf = func(ServerID) *Config { return conf }
+	must(t, n.start())
+	if e := n.raft.fsm.snapshot(); e.err != nil {
+		t.Errorf("the FSM takes no snapshot: %v", e.err)
+	}
+}
+
+// The leader's snapshot of a state replacement is stored, but can't be read. An older snapshot has
+// none of the entries since.
+func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s, d := stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+			disk := s.node("n1").disk
+			oldest, replacing := disk.snaps[0], s.storeStraySnapshot(entryID{7, 3})
+			record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
+			record.ParseLines([]string{replacing.ID})
+			record.history.replacedSnapshot, record.history.replacingSnapshot = entryID{9, 3}, entryID{7, 3}
+			disk.snaps = slices.Insert(disk.snaps, 0, oldest)
+			return replacing.ID
+		})
+		if err := RecoverCluster(s.conf("n1"), fsm, d, d, d, simTransport{s.node("n1")}, onlyN1); err == nil {
+			t.Errorf("FSM %v: the recovery has succeeded", fsm != nil)
+		}
+	}
+}
+
+// A state replacement has begun, and the server's own snapshot is damaged for good.
+func TestRecoveryWorksOnceTheSnapshotThatItNamesIsRemoved(t *testing.T) {
+	for _, fsm := range []FSM{new(journal), nil} {
+		s := newStage(t).perform("cluster 3", "deliver n1 n2 snapshot term=2 last=3@2 a", "deliver n1 n2 append term=2 prev=3@2 commit=3",
+			"deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4 commit=9",
+			"deliver n3 n2 snapshot term=4 last=5@2 older", "deliver n3 n2 snapshot term=4 last=5@2 older", "cut n2", "crash n2")
+		n := s.node("n2")
+		d, alone := n.disk, Configuration{[]Server{{Voter, n.id, n.addr}}}
+		damaged := leftoverDisk{&stumblingDisk{simDisk: d}, d.snaps[1].meta.ID, false}
+		if err := RecoverCluster(s.conf(n.id), fsm, d, d, damaged, simTransport{n}, alone); err == nil || !strings.Contains(err.Error(), damaged.unreadable) {
+			t.Fatalf("FSM %v: the recovery returns %v", fsm != nil, err)
+		}
+		d.snaps = d.snaps[:1]
+		must(t, RecoverCluster(s.conf(n.id), fsm, d, d, d, simTransport{n}, alone))
+		s.expect("applied=[a]", "start n2", "lead n2", "status n2")
+	}
+}
+
+// stageReceivingItsOwnSnapshot returns a stage whose stopped server n1 was closing a second copy of
+// its current snapshot, which ends at 9@3, beyond its log.
+func stageReceivingItsOwnSnapshot(t *testing.T) (*stage, leftoverDisk) {
+	return stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+		disk := s.node("n1").disk
+		oldest := disk.snaps[0]
+		record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
+		record.ParseLines([]string{"closing 9@3"})
+		disk.snaps = slices.Insert(disk.snaps, 0, oldest)
+		return record.BaseID
+	})
+}
+
+func TestNothingFallsBackBehindTheCurrentSnapshotWhileACopyIsClosed(t *testing.T) {
+	t.Parallel() // the start waits between its attempts to open the snapshot
+	for name, attempt := range map[string]func(*Config, leftoverDisk, Transport) error{
+		"a recovery": func(conf *Config, d leftoverDisk, trans Transport) error {
+			return RecoverCluster(conf, new(journal), d, d, d, trans, onlyN1)
+		},
+		"a recovery without an FSM": func(conf *Config, d leftoverDisk, trans Transport) error {
+			return RecoverCluster(conf, nil, d, d, d, trans, onlyN1)
+		},
+		"a start": func(conf *Config, d leftoverDisk, trans Transport) error {
+			_, err := newNode(conf, new(journal), d, d, d, trans)
+			return err
+		},
+	} {
+		s, d := stageReceivingItsOwnSnapshot(t)
+		if err := attempt(s.conf("n1"), d, simTransport{s.node("n1")}); !errors.Is(err, syscall.ENOMEM) {
+			t.Errorf("%s returns %v", name, err)
+		}
+	}
+}
+
+// The server was idle, so its own snapshot has the last entry of the recovery's, and the lost members.
+func TestNothingFallsBackToTheMembersFromBeforeARecovery(t *testing.T) {
+	for _, isMetadataDamaged := range []bool{false, true} {
+		s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1", "cut n1")
+		n := s.node("n1")
+		conf, trans := s.conf(n.id), simTransport{n}
+		must(t, RecoverCluster(conf, new(journal), n.disk, n.disk, n.disk, trans, onlyN1))
+		d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, isMetadataDamaged}
+		var snaps SnapshotStore = d
+		if isMetadataDamaged {
+			snaps = damagedJournal{leftoverDisk: d}
+		}
+		if _, err := newNode(conf, new(journal), d, d, snaps, trans); err == nil {
+			t.Errorf("damaged metadata %v: the server starts", isMetadataDamaged)
+		}
+		if members, err := GetConfiguration(conf, nil, d, d, snaps, trans); err == nil {
+			t.Errorf("damaged metadata %v: GetConfiguration returns %v", isMetadataDamaged, members)
+		}
+		// Another recovery may use the old snapshot, and its entry then has the members.
+		must(t, RecoverCluster(conf, nil, d, d, snaps, trans, onlyN1))
+		if members, err := GetConfiguration(conf, nil, d, d, snaps, trans); err != nil || len(members.Servers) != 1 {
+			t.Errorf("damaged metadata %v: after a second recovery, GetConfiguration returns %v, %v", isMetadataDamaged, members, err)
+		}
+	}
+}
+
+func TestStartFallsBackBehindARecoveryThatHasKeptTheMembers(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1")
+	n := s.node("n1")
+	members := n.disk.snaps[0].meta.Configuration.Clone()
+	slices.Reverse(members.Servers)
+	must(t, RecoverCluster(s.conf(n.id), new(journal), n.disk, n.disk, n.disk, simTransport{n}, members))
+	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, true}
+	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
+	s.expect("applied=[a]", "start n1", "status n1")
+}
+
+// A start has deleted the stray. By its last entry, a later copy would be taken for it.
+func TestStoreThatEmbedsAFileStoreKnowsItsStraysByID(t *testing.T) {
+	files, err := NewFileSnapshotStoreWithLogger(t.TempDir(), 2, hclog.NewNullLogger())
+	must(t, err)
+	store := NewInmemStore()
+	storeRecord(t, store, "", "listed 9@3 deleted", "deleted", "refused deleted")
+	n, err := newNode(testConfig(), new(journal), store, store, struct{ *FileSnapshotStore }{files}, addrTransport{})
+	if must(t, err); len(n.base.record.Strays) > 0 {
+		t.Errorf("the record keeps %v", n.base.record.Strays)
+	}
+}
+
+func TestBootstrapCluster(t *testing.T) {
+	for version, want := range map[ProtocolVersion]LogType{1: LogRemovePeerDeprecated, 2: LogRemovePeerDeprecated, 3: LogConfiguration} {
+		d, conf := newOffline(), testConfig()
+		conf.ProtocolVersion = version
+		if err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, configOf("A B")); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := d.mustPlan(t), "term 1, last 1@1, snapshot 0, 1 entries, (A B) of 1"; got != want {
+			t.Errorf("version %d: %s, want %s", version, got, want)
+		}
+		var e Log
+		if err := d.GetLog(1, &e); err != nil || e.Type != want || !e.AppendedAt.IsZero() {
+			t.Errorf("version %d: entry %+v, %v", version, e, err)
+		}
+		err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, configOf("A B"))
+		if err != ErrCantBootstrap {
+			t.Errorf("version %d: a second bootstrap returned %v, want ErrCantBootstrap", version, err)
+		}
+	}
+}
+
+// A bootstrap that fails between writing the term and writing the first entry can be repeated.
+func TestBootstrapInterrupted(t *testing.T) {
+	d := newOffline()
+	d.before = failOn("StoreLog")
+	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, configOf("A")); !errors.Is(err, errInjected) {
+		t.Fatal(err)
+	}
+	d.before = failOn("nothing")
+	if term, err := d.GetUint64(keyCurrentTerm); term != bootstrapTerm || err != nil {
+		t.Fatalf("after the failed bootstrap the term is %d (error %v), want bootstrapTerm", term, err)
+	}
+	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, configOf("A")); err != nil {
+		t.Error(err)
+	}
+	if got, want := d.mustPlan(t), "term 1, last 1@1, snapshot 0, 1 entries, (A) of 1"; got != want {
+		t.Errorf("the stores hold %s, want %s", got, want)
+	}
+}
+
+func TestBootstrapClusterFails(t *testing.T) {
+	for _, tt := range []struct {
+		servers, failing, want string
+	}{
+		{"b-", "", "need at least one voter in configuration: {[{Nonvoter b B}]}"},
+		{"a", "GetUint64", "failed to check for existing state: failed to read current term: injected"},
+		{"a", "LastIndex", "failed to check for existing state: failed to get last log index: injected"},
+		{"a", "readdir snapshots", "failed to check for existing state: failed to list snapshots: injected"},
+		{"a", "SetAll", "failed to save current term: injected"},
+		{"a", "StoreLog", "failed to append configuration entry to log: injected"},
+	} {
+		d := newOffline()
+		snaps := d.snaps(t)
+		d.before = failOn(tt.failing)
+		err := BootstrapCluster(testConfig(), d, d, snaps, addrTransport{}, configOf(tt.servers))
+		if err == nil || err.Error() != tt.want || tt.failing != "" && !errors.Is(err, errInjected) {
+			t.Errorf("%s fails: %v, want %q", tt.failing, err, tt.want)
+		}
+		if last, err := d.InmemStore.LastIndex(); last != 0 || err != nil {
+			t.Errorf("%s fails: last index is %d, %v", tt.failing, last, err)
+		}
+	}
+	d := newOffline()
+	if err := BootstrapCluster(DefaultConfig(), d, d, d.snaps(t), addrTransport{}, configOf("a")); err == nil || err.Error() != "LocalID cannot be empty" {
+		t.Errorf("invalid Config: %v", err)
+	}
+}
+
+func failOn(failing string) func(op string) error {
+	return func(op string) error {
+		if op == failing {
+			return errInjected
+		}
+		return nil
+	}
+}
+
+func TestHasExistingState(t *testing.T) {
+	for _, tt := range []struct {
+		what string
+		make func(t *testing.T, d *offline)
+		want bool
+	}{
+		{"nothing", func(t *testing.T, d *offline) {}, false},
+		{"a term", func(t *testing.T, d *offline) { d.write(t, 1, 2) }, true},
+		{"the term of a bootstrap that was interrupted", func(t *testing.T, d *offline) { d.write(t, 1, 1) }, false},
+		{"an entry", func(t *testing.T, d *offline) { d.write(t, 1, 0, "x") }, true},
+		{"a snapshot", func(t *testing.T, d *offline) { d.snapshot(t, 1, 1, "a", 1) }, true},
+	} {
+		d := newOffline()
+		tt.make(t, d)
+		if got, err := HasExistingState(d, d, d.snaps(t)); got != tt.want || err != nil {
+			t.Errorf("stores with %s: HasExistingState returned %v, %v", tt.what, got, err)
+		}
+	}
+}
+
+// The next start trusts the FSM to have the newest snapshot's state, and does not open that snapshot.
+func TestFailedRecoveryLeavesAKeptStateAlone(t *testing.T) {
+	for name, compact := range map[string]func(*offline) error{
+		"the log begins too late": func(d *offline) error { return d.DeleteRange(1, 3) },
+		"the log lacks an entry":  func(d *offline) error { return d.DeleteRange(4, 4) },
+	} {
+		d, conf := keptServer(t)
+		fsm := &linesFSM{lines: strings.Fields("w x y z last")}
+		d.damage(t, "1-4-")
+		must(t, compact(d))
+		err := RecoverCluster(conf, fsm, d, d, d.snaps(t), addrTransport{}, configOf("a"))
+		if !isNotFound(err) || !strings.Contains(err.Error(), "is damaged") || len(fsm.lines) != 5 {
+			t.Errorf("%s: the FSM has %q after the error: %v", name, fsm.lines, err)
+		}
+	}
+}
+
+// crampedFSM has no room to restore a snapshot.
+type crampedFSM struct{ linesFSM }
+
+func (*crampedFSM) Restore(io.ReadCloser) error { return errInjected }
+
+// As is usual, the log no longer reaches back to the older snapshot.
+func TestRecoveryBlamesWhatHasFailedAndNotAWholeLog(t *testing.T) {
+	for _, isKept := range []bool{true, false} {
+		d, conf := keptServer(t)
+		conf.NoSnapshotRestoreOnStart = isKept
+		must(t, d.DeleteRange(1, 3))
+		for cause, err := range map[error]error{
+			errInjected: RecoverCluster(conf, new(crampedFSM), d, d, d.snaps(t), addrTransport{}, configOf("a")),
+			errNoKey:    RecoverCluster(conf, new(linesFSM), d, d, keylessStore{d.snaps(t), "1-4-"}, addrTransport{}, configOf("a")),
+		} {
+			if !errors.Is(err, cause) || isNotFound(err) || !strings.HasPrefix(err.Error(), "failed to restore any of the available snapshots") {
+				t.Errorf("kept: %t, cause: %v; the error is: %v", isKept, cause, err)
+			}
+		}
+	}
+}
+
+func TestRecoveryNamesAMissingEntryBesideAFailedSnapshot(t *testing.T) {
+	d, _ := keptServer(t)
+	must(t, d.DeleteRange(5, 5))
+	err := RecoverCluster(testConfig(), new(linesFSM), d, d, keylessStore{d.snaps(t), "1-4-"}, addrTransport{}, configOf("a"))
+	if !strings.Contains(fmt.Sprint(err), "index 5") {
+		t.Errorf("the error is: %v", err)
 	}
 }

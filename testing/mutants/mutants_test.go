@@ -91,7 +91,7 @@ func checkTypes(t *testing.T, b *build) {
 const sample = `
 # a comment
 
-first raft_rules.go R1 R2
+first rules.go R1 R2
 what it does
 -	if a {
 -		b()
@@ -105,7 +105,7 @@ func TestApply(t *testing.T) {
 		t.Fatal(all, err)
 	}
 	m := all[0]
-	if m.name != "first" || m.file != "raft_rules.go" || m.rules != "R1 R2" || m.what != "what it does" {
+	if m.name != "first" || m.file != "rules.go" || m.rules != "R1 R2" || m.what != "what it does" {
 		t.Errorf("parsed %+v", m)
 	}
 	for _, tt := range []struct{ source, want, err string }{

@@ -2,7 +2,7 @@
 // away. Every decision that counts or ranks servers asks for an ability: those of the leader, of
 // elections, of the readiness check and of raftctl.
 //
-// A server finds its own conditions, and the leader finds those of its peers (status_conditions.go
+// A server finds its own conditions, and the leader finds those of its peers (with_health.go
 // in package raft). Both are reported in raft.Status.
 package health
 
