@@ -12,17 +12,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/applied"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/node/halt"
-	"github.com/hashicorp/raft/internal/node/ondemand"
-	"github.com/hashicorp/raft/internal/node/snapio"
-	"github.com/hashicorp/raft/internal/protocol/compare"
-	"github.com/hashicorp/raft/internal/protocol/overload"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/compare"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -729,7 +725,7 @@ type fsmRunner struct {
 
 	// onDemand starts the FSM goroutine when there is a task; nil if that goroutine runs
 	// permanently.
-	onDemand *ondemand.Worker
+	onDemand *handoff.Worker
 
 	stopping <-chan struct{}
 
@@ -745,11 +741,11 @@ type fsmRunner struct {
 	// lastDurableErr is why the last call of LastDurable failed; nil if it succeeded.
 	lastDurableErr atomic.Pointer[error]
 
-	restoreSource atomic.Pointer[snapio.Counter] // the snapshot that the FSM is reading, if any
+	restoreSource atomic.Pointer[snapdir.Counter] // the snapshot that the FSM is reading, if any
 
-	waiters             applied.Waiters
+	waiters             handoff.IndexWaiters
 	awaited             awaitedEntries
-	gate                overload.Gate // holds back calls of Propose while the FSM is overloaded
+	gate                pacing.Gate // holds back calls of Propose while the FSM is overloaded
 	unfinishedSnapshots unfinishedSnapshots
 
 	took time.Duration // the duration of the last task; the main loop reads it while the runner is idle
@@ -790,7 +786,7 @@ func (f *fsmRunner) hasWork() bool { return len(f.tasks) > 0 }
 func (f *fsmRunner) step(node *shared) bool {
 	select {
 	case t := <-f.tasks:
-		if !node.serviceCalls.Do(calls.FSM, func() { f.run(node, t) }) {
+		if !node.serviceCalls.Do(handoff.CallFSM, func() { f.run(node, t) }) {
 			f.tasks <- t // for abandon
 			f.abandon()
 			return false
@@ -1001,7 +997,7 @@ func (f *fsmRunner) applyBatch(chunk []*Log, futures *[]*logFuture) error {
 	last, configuration := f.after(chunk)
 	f.calling.lo, f.calling.hi = applied[0].id.index, last.index
 	responses := f.callApplyBatch(shown)
-	if h, i := halt.Find(responses); h != nil {
+	if h, i := private.FindHalt(responses); h != nil {
 		return &haltError{applied[places[min(i, len(places)-1)]].id.index, h.Cause}
 	}
 	var err error
@@ -1092,7 +1088,7 @@ func (f *fsmRunner) restore(t *restoreJob) error {
 	// Abort the restore at shutdown: the service may then close the database that the FSM writes
 	// to.
 	snapdir.EndWith(source, f.stopping, ErrRaftShutdown)
-	counter := snapio.NewCounter(source)
+	counter := snapdir.NewCounter(source)
 	f.restoreSource.Store(counter)
 	defer f.restoreSource.Store(nil)
 	err = restoreCounted(f.fsm, meta, source, counter, logger)
@@ -1158,7 +1154,7 @@ func (f *fsmRunner) snapshot() fsmSnapshotEvent {
 	}
 	defer metrics.MeasureSince([]string{"raft", "fsm", "snapshot"}, time.Now())
 	state, err := f.fsm.Snapshot()
-	if err := checkReturned(state, redact.Mark(err, nil), "FSM.Snapshot"); err != nil {
+	if err := checkReturned(state, phrase.MarkPrivate(err, nil), "FSM.Snapshot"); err != nil {
 		return fsmSnapshotEvent{err: fmt.Errorf("failed to start snapshot: %w", err)}
 	}
 	f.askDurable()
@@ -1175,7 +1171,7 @@ func (f *fsmRunner) snapshot() fsmSnapshotEvent {
 // ErrNoEffect.
 func errorForCallers(err error) error {
 	if h, ok := err.(*haltError); ok {
-		text := redact.Mark(errors.New(h.Error()), redact.Error(h))
+		text := phrase.MarkPrivate(errors.New(h.Error()), phrase.RedactError(h))
 		return fmt.Errorf("%w: the command may take effect on other servers, but on this server %w", ErrRaftShutdown, text)
 	}
 	return err

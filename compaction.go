@@ -7,10 +7,10 @@ import (
 	"sort"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/logbase"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/logbase"
+	"github.com/hashicorp/raft/internal/metrics"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -592,7 +592,7 @@ func (n *node) recordAndCloseSink(sink SnapshotSink, c closingSnapshot, done fun
 	}
 	n.writer.whenStableStoreSynced(func(err error) {
 		known := n.base.record
-		n.spawnCall(calls.SnapshotWrite, func() {
+		n.spawnCall(handoff.CallSnapshotWrite, func() {
 			e := snapshotClosedEvent{id: id, err: err, done: closed}
 			if err == nil {
 				n.closeSink(sink, known, &e)
@@ -683,6 +683,6 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 // crash.
 func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 	if s, ok := asRevocableSink(sink); ok && err != ErrRaftShutdown {
-		e.spawnCall(calls.SnapshotWrite, func() { _ = s.keepOrRevoke(err == nil) })
+		e.spawnCall(handoff.CallSnapshotWrite, func() { _ = s.keepOrRevoke(err == nil) })
 	}
 }

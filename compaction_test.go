@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/storage/logbase"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/logbase"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -39,7 +39,7 @@ const (
 	sizedQuarter = sizedState / 4 / sizedEntry // in entries
 )
 
-var testRule = bysize.Rule{Threshold: 20, Trailing: 10, ShortLog: 1 << 20}
+var testRule = pacing.SnapshotRule{Threshold: 20, Trailing: 10, ShortLog: 1 << 20}
 
 // sizedServer is a sole server in virtual time, which schedules its snapshots by testRule. Its log
 // and its snapshots take space on a made-up disk. It is its own FSM.

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
 )

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/protocol/landmark"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/stablekeys"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
@@ -79,7 +79,7 @@ type soleVoterGuard struct {
 
 	// lastCommand and appendedAt identify the last command in the log at the start. The index is 0
 	// if there is nothing to compare.
-	lastCommand landmark.Mark
+	lastCommand clusterid.Landmark
 	appendedAt  time.Time
 }
 
@@ -300,7 +300,7 @@ func (g *soleVoterGuard) findLastCommand() {
 func (g *soleVoterGuard) noteCommand() { g.lastCommand.Index = 0 }
 
 func (g *soleVoterGuard) dropEvidence() {
-	g.campaignDelay, g.lastCommand, g.appendedAt = 0, landmark.Mark{}, time.Time{}
+	g.campaignDelay, g.lastCommand, g.appendedAt = 0, clusterid.Landmark{}, time.Time{}
 }
 
 // matchesLastCommand reports whether a leader's entry is the last command that this server had at

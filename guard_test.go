@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/logbase"
+	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/logbase"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 

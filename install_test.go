@@ -14,12 +14,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/partial"
-	"github.com/hashicorp/raft/internal/node/snapio"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/progress"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -130,7 +128,7 @@ func TestReceiveSnapshotInParts(t *testing.T) {
 			delivery uint64
 			from     int
 		}{{8, to}, {7, to - 1}, {7, to + 1}, {0, to}} {
-			if _, err := r.receive(odd.delivery, odd.from, len(r.state)); err != partial.ErrCannotResume {
+			if _, err := r.receive(odd.delivery, odd.from, len(r.state)); err != snapdir.ErrCannotResume {
 				t.Errorf("resuming delivery %d at offset %d returned %v, want partial.ErrCannotResume", odd.delivery, odd.from, err)
 			}
 		}
@@ -150,7 +148,7 @@ func TestReceiveSnapshotInParts(t *testing.T) {
 // follower reports the reason for the refusal. That reason is not reported for a later snapshot.
 func TestRefusedSnapshotIsRemembered(t *testing.T) {
 	r := newReceiving(t)
-	var stream partial.Stream
+	var stream snapdir.PartialStream
 	r.partialSnapshot.Begin(&stream, 7)
 	r.partialSnapshot.Complete(&stream, int64(len(r.state)))
 	r.partialSnapshot.Refuse(7, errInjected)
@@ -158,8 +156,8 @@ func TestRefusedSnapshotIsRemembered(t *testing.T) {
 	if got := r.answerArrived(7); !slices.Equal(got.Indexes, []uint64{0}) || string(got.Reason) != errInjected.Error() {
 		t.Errorf("got offset %v and reason %q, want 0 and the injected error", got.Indexes, got.Reason)
 	}
-	r.partialSnapshot.Refuse(7, redact.Mark(errors.New("a row"), nil))
-	if got := r.answerArrived(7); string(got.Reason) != redact.Notice {
+	r.partialSnapshot.Refuse(7, phrase.MarkPrivate(errors.New("a row"), nil))
+	if got := r.answerArrived(7); string(got.Reason) != phrase.RedactionNotice {
 		t.Errorf("got the reason %q for an error of the FSM", got.Reason)
 	}
 	if _, err := r.receive(8, 0, 10_000); !errors.Is(err, errInjected) {
@@ -462,7 +460,7 @@ func TestSnapshotSendRate(t *testing.T) {
 		s := &shared{stopping: make(chan struct{})}
 		send := func(size int64) {
 			r := &outgoingReader{io.LimitReader(neverEnding{}, size), &outgoingSnapshot{over: make(chan struct{})}, s}
-			if n, err := io.Copy(io.Discard, snapio.Exact(r, size)); n != size || err != nil {
+			if n, err := io.Copy(io.Discard, snapdir.Exact(r, size)); n != size || err != nil {
 				t.Error(n, err)
 			}
 		}

@@ -10,15 +10,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft/internal/durations"
-	"github.com/hashicorp/raft/internal/given"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/node/ondemand"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/storage/logbase"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
-	"github.com/hashicorp/raft/internal/transport/reach"
+	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/logbase"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/transport"
 )
 
 // This file starts and stops a node. A start builds the node from the contents of its stores, and
@@ -88,9 +86,9 @@ func (n *node) start() {
 // Coordinator, the goroutine runs permanently and startWorker returns nil. With a Coordinator, the
 // goroutine runs only while hasWork returns true, so code that adds work must wake the returned
 // worker.
-func (e *environment) startWorker(hasWork, step func() bool) *ondemand.Worker {
+func (e *environment) startWorker(hasWork, step func() bool) *handoff.Worker {
 	if e.group != nil {
-		return &ondemand.Worker{HasWork: hasWork, Step: step, Go: e.group.coordinator.pool.GoNext, Running: &e.workers}
+		return &handoff.Worker{HasWork: hasWork, Step: step, Go: e.group.coordinator.pool.GoNext, Running: &e.workers}
 	}
 	e.spawn(func() {
 		for step() {
@@ -109,8 +107,8 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 	if fsm == nil {
 		fsm = noFSM{}
 	}
-	if durations.LacksUnit(conf.CompareInterval) {
-		durations.WarnOfUnit(logger, "CompareInterval", conf.CompareInterval, conf.CompareInterval)
+	if pacing.LacksUnit(conf.CompareInterval) {
+		pacing.WarnOfUnit(logger, "CompareInterval", conf.CompareInterval, conf.CompareInterval)
 	}
 	given, own := *conf, conf.bounded()
 	addr := trans.LocalAddr()
@@ -127,7 +125,7 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 		stopping: make(chan struct{}),
 		outcome:  outcome{ended: make(chan struct{}), finished: make(chan struct{})},
 	}
-	checkReach := reach.Ask(trans.DecodePeer, s.header.Addr)
+	checkReach := dial.ReachAsk(trans.DecodePeer, s.header.Addr)
 	if err := checkReach(string(s.localID), string(addr)); err != nil {
 		return nil, err
 	}
@@ -146,7 +144,7 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 	n.snapshotLogQueue.env = &n.environment
 	n.telemetry = &telemetry{
 		env: &n.environment, api: n.api, logger: logger, snapshotLogger: queuingLogger{logger, &n.snapshotLogQueue},
-		notifier: n.notifier, legacy: !own.NoLegacyTelemetry, votes: map[ServerID]*failurelog.Log{},
+		notifier: n.notifier, legacy: !own.NoLegacyTelemetry, votes: map[ServerID]*logging.Failures{},
 	}
 	n.config.Store(own)
 	n.givenConfig.Store(&given)
@@ -434,14 +432,14 @@ func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker
 // the first compaction deletes them.
 func (n *node) loadSizes(logs LogStore) {
 	s, log := &n.snapshotSchedule, &n.log
-	var rule bysize.Rule
+	var rule pacing.SnapshotRule
 	n.diskSpace, rule = newSpaceWatch(&n.environment, log)
 	s.load(rule)
 	s.setBaseSize(n.snapshotSize(n.base.id()))
 	if s.maxEntries() == 0 || log.snapshotEnd.index-log.lastCompacted.index <= n.conf().TrailingLogs {
 		return
 	}
-	var kept bysize.Log
+	var kept pacing.LogSize
 	err := readEntriesAfter(logs, log.lastCompacted, log.snapshotEnd.index, func(e *Log) error {
 		kept.Add(e.Index, logSize(e))
 		return nil
@@ -454,7 +452,7 @@ func (n *node) loadSizes(logs LogStore) {
 // snapshotSize reads the size of a stored snapshot from the disk. It returns 0 if no rule schedules
 // snapshots by bytes. Any goroutine may call it.
 func (n *node) snapshotSize(snapshot string) int64 {
-	if n.snapshotSchedule.rule == (bysize.Rule{}) || snapshot == "" {
+	if n.snapshotSchedule.rule == (pacing.SnapshotRule{}) || snapshot == "" {
 		return 0
 	}
 	return n.diskSpace.store.SizeOf(snapshot)
@@ -483,7 +481,7 @@ func (n *node) stopWith(err error) {
 	}
 	n.failure = err
 	n.telemetry.stopped(err)
-	n.become(Shutdown, n.hardState.term, fmt.Sprintf("%s has stopped: %s", n.localID, redact.Text(err)))
+	n.become(Shutdown, n.hardState.term, fmt.Sprintf("%s has stopped: %s", n.localID, phrase.RedactedText(err)))
 }
 
 // end runs after the main loop has exited. It stops the workers and completes all pending futures
@@ -526,7 +524,7 @@ func (n *node) end() {
 		// leader.
 		in.cancel()
 	}
-	n.spawnCall(calls.SnapshotWrite, n.partialSnapshot.Drop)
+	n.spawnCall(handoff.CallSnapshotWrite, n.partialSnapshot.Drop)
 	n.gauges.emitFinal()
 	n.fsm.digests.Close()
 	n.fsm.waiters.Close(ErrRaftShutdown)
@@ -609,7 +607,7 @@ func (s *shared) awaitEnd() error {
 		s.notifier.Stop()
 		s.workers.Wait()
 		// The main loop records the failures of Persist, but one may fail while it ends, or later.
-		s.serviceCalls.Do(calls.Write, func() { s.fsm.unfinishedSnapshots.save(s.stable) })
+		s.serviceCalls.Do(handoff.CallWrite, func() { s.fsm.unfinishedSnapshots.save(s.stable) })
 		s.serviceCalls.Wait()
 		if store, ok := s.snaps.(stepwiseFreer); ok {
 			store.freeRemoved()
@@ -650,7 +648,7 @@ func (n *node) rememberCommit() {
 	if w.tracker == nil || !isSettled || !isNews {
 		return
 	}
-	n.spawnCall(calls.Write, func() {
+	n.spawnCall(handoff.CallWrite, func() {
 		if record, err := loadSnapshotRecord(n.stable); err == nil {
 			record.history.confirmed = last
 			_ = record.save(n.stable) // best effort: the LogStore's older commit index stays valid
@@ -733,7 +731,7 @@ func sharesEntries(trans Transport) bool {
 	case *NetworkTransport, *GroupTransport:
 		return false
 	}
-	return !given.PassesOwnership(trans)
+	return !transport.PassesOwnership(trans)
 }
 
 // beginApplying sets the initial applied index: the snapshot's index, or the last entry of a

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/go-msgpack/v2/codec"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/snapdir"
 )
 
 // This file has those of hashicorp/raft's test helpers that need no package testing. Programs use

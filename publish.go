@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/notify"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/redact"
+	"github.com/hashicorp/raft/internal/progress"
 )
 
 // This file reports a server's state to the user. The main loop publishes the protocol state, so
@@ -59,7 +59,7 @@ func (r *Raft) Stats() map[string]string {
 		"write_age":                  s.writeAge(),
 	}
 	if s.storeErr != nil {
-		stats["store_error"] = redact.Text(s.storeErr)
+		stats["store_error"] = phrase.RedactedText(s.storeErr)
 	}
 	return stats
 }
@@ -140,7 +140,7 @@ func (s *shared) describe(now time.Time) Status {
 		status.Space = &space
 	}
 	if st.storeErr != nil {
-		status.StoreError = redact.Text(st.storeErr)
+		status.StoreError = phrase.RedactedText(st.storeErr)
 	}
 	for i, server := range st.latest.config.Servers {
 		isReplica := server.ID == s.localID && s.config.Load().JoinAsNonvoter
@@ -520,15 +520,15 @@ func (s *shared) addParts(status *Status) {
 }
 
 // notifier delivers a node's events to LeaderCh, Config.NotifyCh and the observers.
-type notifier struct{ *notify.Hub[Observation] }
+type notifier struct{ *handoff.Hub[Observation] }
 
 func newNotifier(notifyCh chan<- bool) *notifier {
-	return &notifier{notify.NewHub[Observation](notifyCh)}
+	return &notifier{handoff.NewHub[Observation](notifyCh)}
 }
 
 // register adds an observer, which receives all later observations.
 func (n *notifier) register(or *Observer) {
-	n.Register(or, notify.Listener[Observation]{
+	n.Register(or, handoff.Listener[Observation]{
 		Channel: or.channel, Blocking: or.blocking, Filter: or.filter, Sent: &or.observed, Dropped: &or.dropped,
 	})
 }
@@ -547,7 +547,7 @@ func (r *Raft) WatchLeader(ctx context.Context) <-chan LeaderInfo {
 }
 
 // leaderWatch broadcasts leader changes to the channels of WatchLeader.
-type leaderWatch = notify.Watch[LeaderInfo]
+type leaderWatch = handoff.Watch[LeaderInfo]
 
 // This part runs a service's job while this server leads, and gives the job its fencing token.
 

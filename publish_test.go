@@ -15,9 +15,9 @@ import (
 	"weak"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/notify"
-	"github.com/hashicorp/raft/internal/node/snapio"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -237,7 +237,7 @@ func TestPeerHealthRules(t *testing.T) {
 			"compact to _":                 func(index uint64) { log.lastCompacted.index = index; p.progress.Install() },
 			"queue a snapshot":             func() { p.install.begin(&outgoingSnapshot{sent: in.now}) },
 			"send _ bytes": func(count int64) {
-				p.install.outgoing.data.Store(&outgoingData{Counter: snapio.NewCounter(nil)})
+				p.install.outgoing.data.Store(&outgoingData{Counter: snapdir.NewCounter(nil)})
 				p.install.outgoing.data.Load().SetCount(count)
 			},
 			"restore":   func() { p.install.hearHeartbeat(&AppendEntriesResponse{Capabilities: Restores}) },
@@ -481,18 +481,18 @@ func TestNotifierStuckObserver(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
 		never := make(chan struct{})
 		inFilter := NewObserver(nil, false, func(*Observation) bool { <-never; return false })
-		ch := make(chan Observation, 2*notify.MaxQueued)
+		ch := make(chan Observation, 2*handoff.MaxQueued)
 		healthy := NewObserver(ch, false, nil)
 		n := newNotifier(nil)
 		for _, or := range []*Observer{stuck, inFilter, healthy} {
 			n.register(or)
 		}
 		const extra = 10
-		for i := 1; i <= notify.MaxQueued+extra; i++ {
+		for i := 1; i <= handoff.MaxQueued+extra; i++ {
 			n.Observe(number(i))
 			synctest.Wait()
 		}
-		if got := numbers(drain(ch)); !slices.Equal(got, count1to(notify.MaxQueued+extra)) {
+		if got := numbers(drain(ch)); !slices.Equal(got, count1to(handoff.MaxQueued+extra)) {
 			t.Errorf("the healthy observer got %d", len(got))
 		}
 		// One observation is neither queued nor dropped, because the stuck observer's goroutine is
@@ -616,7 +616,7 @@ func TestNotifierStopWithStuckFilter(t *testing.T) {
 		n.Observe(number(1))
 		start := time.Now()
 		n.Stop()
-		if d := time.Since(start); d != notify.StopTimeout {
+		if d := time.Since(start); d != handoff.StopTimeout {
 			t.Errorf("stop took %v", d)
 		}
 		close(ch)
@@ -652,7 +652,7 @@ func TestNotifierConcurrency(t *testing.T) {
 
 // Observations reach an observer in order, even if its channel is full at times.
 func TestNotifierKeepsOrder(t *testing.T) {
-	const total = notify.MaxQueued // With more observations than this, some could be dropped.
+	const total = handoff.MaxQueued // With more observations than this, some could be dropped.
 	ch := make(chan Observation, 3)
 	n := newNotifier(nil)
 	n.register(NewObserver(ch, true, nil))

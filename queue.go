@@ -9,9 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/budget"
-	"github.com/hashicorp/raft/internal/protocol/overload"
-	"github.com/hashicorp/raft/internal/protocol/pace"
+	"github.com/hashicorp/raft/internal/pacing"
 )
 
 // This file is the first stage of a write, from the call of Apply to an entry in the leader's log.
@@ -44,7 +42,7 @@ type proposalQueue struct {
 	withdrawn int
 
 	// share is this Raft group's share of the memory budget of all groups on the host (R40).
-	share budget.Share
+	share pacing.Share
 
 	enough  int       // how many proposals trigger wake
 	closed  error     // if not nil, all new proposals fail with this error
@@ -296,7 +294,7 @@ func (q *proposalQueue) release(w *waitingProposal) {
 
 // never is an unreachable proposal count, used as a threshold to keep proposals from waking the
 // main loop.
-const never = pace.Never
+const never = pacing.Never
 
 // wakeAt sets how many proposals must be queued to wake the main loop. The main loop is woken
 // earlier if the proposals reach maxBatchBytes in total. If the argument equals the constant
@@ -363,7 +361,7 @@ func (q *proposalQueue) takeFitting(maxBytes int) []*logFuture {
 
 // takeWithin is like take, for a leader that appends the proposals. From now on, the queue admits
 // only as many as limit allows. applied is the FSM's applied index.
-func (q *proposalQueue) takeWithin(limit *overload.Limit, applied *atomic.Uint64, enough, maxBytes int) []*logFuture {
+func (q *proposalQueue) takeWithin(limit *pacing.Overload, applied *atomic.Uint64, enough, maxBytes int) []*logFuture {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.quota = quota{applied, limit.Applied(), limit.Room(q.count())}

@@ -17,7 +17,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/storage/logbase"
+	"github.com/hashicorp/raft/internal/logbase"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"

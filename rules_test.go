@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/clusterid"
 )
 
 // naiveQuorum computes quorumValue by its definition: the greatest value that more than half of the

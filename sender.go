@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/node/budget"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/progress"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
@@ -89,7 +89,7 @@ type replicator struct {
 
 	// current counts the bytes in flight that were sent from memory, and catchUp counts those that
 	// were read from disk (R40). Both are nil if the node runs as a single Raft group.
-	current, catchUp *budget.Account
+	current, catchUp *pacing.Account
 
 	// direct is the session's open pipeline, or nil unless that is a netPipeline. unsent counts the
 	// requests queued for the sender goroutine. While unsent is 0, the main loop sends requests
@@ -556,7 +556,7 @@ func (s *shared) fetch(rep *replicator, q *replicatorRequest) bool {
 	}
 	var entries []*Log
 	var err error
-	if !s.serviceCalls.Do(calls.Read, func() { entries, err = readEntries(s.logs, q.req.PrevLogEntry+1, q.fetch, q.maxBytes) }) {
+	if !s.serviceCalls.Do(handoff.CallRead, func() { entries, err = readEntries(s.logs, q.req.PrevLogEntry+1, q.fetch, q.maxBytes) }) {
 		return false
 	}
 	if err != nil {

@@ -20,12 +20,9 @@ import (
 	"unsafe"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/jobs"
-	"github.com/hashicorp/raft/internal/node/pauses"
-	"github.com/hashicorp/raft/internal/protocol/overload"
-	"github.com/hashicorp/raft/internal/protocol/pace"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
-	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
@@ -1060,7 +1057,7 @@ func unhurried(n *simNode) {
 	}
 	n.raft.writer.since = n.w.now // No disk write ever counts as stalled.
 	if n.raft.leadership != nil {
-		n.raft.leadership.pace = pace.Pace{}
+		n.raft.leadership.pace = pacing.Pace{}
 	}
 }
 
@@ -1303,11 +1300,11 @@ type walker struct {
 // makes during a search. These types deal with time, monitoring, optimizations, the test harness,
 // or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
-	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
+	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pacing.Pauses](): true}
 	for _, v := range []any{
-		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmHangCheck{}, overload.Limit{}, quota{},
-		overload.Gate{}, &telemetry{}, &totals.Totals{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
-		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, jobs.Periods{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
+		time.Time{}, time.Duration(0), &rand.Rand{}, pacing.Pace{}, metrics.Saturation{}, contactTime{}, fsmHangCheck{}, pacing.Overload{}, quota{},
+		pacing.Gate{}, &telemetry{}, &metrics.Totals{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
+		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, handoff.JobPeriods{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true
 	}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/logbase"
+	"github.com/hashicorp/raft/internal/logbase"
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 

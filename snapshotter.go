@@ -11,13 +11,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/again"
-	"github.com/hashicorp/raft/internal/node/calls"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -43,7 +42,7 @@ type snapshotCall struct {
 type replacementCall snapshotCall
 
 func init() {
-	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
+	private.SnapshotBySize = func(snapshots any, rule pacing.SnapshotRule) { snapshots.(*FileSnapshotStore).rule = rule }
 	private.ReplaceLostSnapshot = func(node any) {
 		if r := node.(*Raft); isSnapshotLost(r.snaps, r.status().snap.index) {
 			f := new(snapshotFuture)
@@ -260,7 +259,7 @@ func (t *snapshotTaker) store(e fsmSnapshotEvent, config configEntry, isHurried 
 		before = s.storeSurvey
 		before.hasAllWithSameEnd = s.hasAllWithSameEnd || earlierCompleteID == ""
 	}
-	env.spawnCall(calls.SnapshotWrite, func() {
+	env.spawnCall(handoff.CallSnapshotWrite, func() {
 		logger.Info("starting snapshot up to", "index", e.id.index)
 		if s, ok := env.snaps.(baseKeeper); ok {
 			s.setBase(base)
@@ -361,9 +360,9 @@ type snapshotSchedule struct {
 	base *logBase
 	disk diskReport
 
-	rule      bysize.Rule // zero unless bytes may decide
-	baseIndex uint64      // the last index of the log's base, as of the last step
-	baseSize  int64       // its bytes, if there is a rule
+	rule      pacing.SnapshotRule // zero unless bytes may decide
+	baseIndex uint64              // the last index of the log's base, as of the last step
+	baseSize  int64               // its bytes, if there is a rule
 
 	// isPutOff is true if the last periodic check found SnapshotThreshold reached, but too few
 	// bytes for a snapshot.
@@ -385,12 +384,12 @@ type snapshotSchedule struct {
 	replay  time.Duration // the time spent on applying the entries after the last snapshot
 	covered time.Duration // the part of replay that the running snapshot will save
 
-	forPeers    time.Time     // when a snapshot was last requested for a follower
-	freeSpaceAt time.Time     // the earliest time for the next snapshot during a store outage
-	wasted      again.Backoff // backoff for the snapshots taken during a store outage
+	forPeers    time.Time      // when a snapshot was last requested for a follower
+	freeSpaceAt time.Time      // the earliest time for the next snapshot during a store outage
+	wasted      pacing.Backoff // backoff for the snapshots taken during a store outage
 
-	tightAt time.Time     // the earliest time for the next snapshot on a tight disk
-	unfit   again.Backoff // backoff for those snapshots
+	tightAt time.Time      // the earliest time for the next snapshot on a tight disk
+	unfit   pacing.Backoff // backoff for those snapshots
 
 	retry persistRetry
 }
@@ -518,7 +517,7 @@ func (s *snapshotSchedule) requestForSpace(hasNewerState bool) bool {
 }
 
 // forgetOutage ends the pauses of requestForSpace.
-func (s *snapshotSchedule) forgetOutage() { s.wasted, s.freeSpaceAt = again.Backoff{}, time.Time{} }
+func (s *snapshotSchedule) forgetOutage() { s.wasted, s.freeSpaceAt = pacing.Backoff{}, time.Time{} }
 
 // isWanted reports whether a snapshot is asked for, and none is running.
 func (s *snapshotSchedule) isWanted() bool {
@@ -568,7 +567,7 @@ func (s *snapshotSchedule) finish(e snapshotTakenEvent) (served []*snapshotCall)
 // --- The log's size and the disk's space
 
 // load takes the rule at a start, once the log is loaded.
-func (s *snapshotSchedule) load(rule bysize.Rule) {
+func (s *snapshotSchedule) load(rule pacing.SnapshotRule) {
 	s.rule, s.baseIndex = rule, s.log.snapshotEnd.index
 }
 
@@ -576,7 +575,7 @@ func (s *snapshotSchedule) load(rule bysize.Rule) {
 func (s *snapshotSchedule) trackBase() {
 	if s.log.snapshotEnd.index > s.baseIndex {
 		s.isPutOff, s.enforcesEntryLimits = false, false
-		s.tightAt, s.unfit = time.Time{}, again.Backoff{}
+		s.tightAt, s.unfit = time.Time{}, pacing.Backoff{}
 	}
 	s.baseIndex = s.log.snapshotEnd.index
 }
@@ -584,7 +583,7 @@ func (s *snapshotSchedule) trackBase() {
 // maxEntries returns the longest log that bytes may allow, or 0 if the counts decide.
 func (s *snapshotSchedule) maxEntries() uint64 {
 	switch {
-	case s.rule == bysize.Rule{} || s.rule != s.presentRule():
+	case s.rule == pacing.SnapshotRule{} || s.rule != s.presentRule():
 		return 0
 	case s.disk.hostDisk() != nil:
 		return s.disk.hostDisk().MaxEntries()
@@ -596,13 +595,13 @@ func (s *snapshotSchedule) maxEntries() uint64 {
 }
 
 // presentRule returns the rule with the present counts.
-func (s *snapshotSchedule) presentRule() bysize.Rule {
-	return bysize.Rule{Threshold: s.conf().SnapshotThreshold, Trailing: s.conf().TrailingLogs, ShortLog: s.rule.ShortLog}
+func (s *snapshotSchedule) presentRule() pacing.SnapshotRule {
+	return pacing.SnapshotRule{Threshold: s.conf().SnapshotThreshold, Trailing: s.conf().TrailingLogs, ShortLog: s.rule.ShortLog}
 }
 
 // isDue reports whether the log calls for a snapshot.
 func (s *snapshotSchedule) isDue() bool {
-	b := bysize.Backlog{
+	b := pacing.Backlog{
 		Entries: s.log.entriesAfterSnapshot(), Bytes: s.log.bytesAfterSnapshot(), Replay: s.replay,
 		Size: s.baseSize, Took: s.took, Age: s.now.Sub(snapdir.CreatedAt(s.base.id())), MaxEntries: s.maxEntries(),
 	}
@@ -655,7 +654,7 @@ func (s *snapshotSchedule) enforceEntryLimits(isReceiving bool) bool {
 // counts as failed, and lengthens the pause before the next, until trackBase sees the new snapshot.
 func (s *snapshotSchedule) requestIfTight(r spaceReport, applied, commit uint64) {
 	if r.hasGained { // a snapshot that has failed may fit now
-		s.tightAt, s.unfit = time.Time{}, again.Backoff{}
+		s.tightAt, s.unfit = time.Time{}, pacing.Backoff{}
 	}
 	// A snapshot frees none of the entries that wait for a slow FSM, and makes them wait longer.
 	// Only committed entries raise the demand, so an FSM that goes on always meets it.
@@ -707,7 +706,7 @@ func (t *snapshotTaker) hasSurveyedStore() bool {
 	if t.env.appliedIndex() == snap.index {
 		sameEnd = snap
 	}
-	t.env.spawnCall(calls.SnapshotWrite, func() {
+	t.env.spawnCall(handoff.CallSnapshotWrite, func() {
 		t.env.deliver(storeSurveyedEvent{t.env.fsm.unfinishedSnapshots.surveyStore(base, sameEnd, t.env.stopping), snap})
 	})
 	return false
@@ -732,7 +731,7 @@ func (t *snapshotTaker) searchComplete() {
 	}
 	e := completeSearchedEvent{since: t.env.now, snap: t.log.snapshotEnd, base: t.base.id()}
 	floor := t.log.lastCompacted.index
-	t.env.spawnCall(calls.Read, func() {
+	t.env.spawnCall(handoff.CallRead, func() {
 		e.isAllLost = t.env.fsm.unfinishedSnapshots.hasNoUsableSnapshot(e.base, floor, e.snap.index, t.env.stopping)
 		t.env.deliver(e)
 	})
@@ -787,9 +786,9 @@ func (e *environment) recordPanic(taken *snapshotTakenEvent) {
 // A snapshot that succeeds leads from every mode to noRetry.
 type persistRetry struct {
 	mode        retryMode
-	lastFailed  string        // the last costly failure, if known: its ID, or else its last entry
-	backoff     again.Backoff // for the snapshots that are to replace an unfinished one
-	isSearching bool          // a worker looks for a complete snapshot
+	lastFailed  string         // the last costly failure, if known: its ID, or else its last entry
+	backoff     pacing.Backoff // for the snapshots that are to replace an unfinished one
+	isSearching bool           // a worker looks for a complete snapshot
 }
 
 type retryMode int
@@ -980,7 +979,7 @@ func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMet
 // A shutdown closes a snapshot of the service's own store, since the service may close that next.
 func (s *shared) openTracked(open func() (*SnapshotMeta, io.ReadCloser, error)) (meta *SnapshotMeta, state io.ReadCloser, err error) {
 	err = ErrRaftShutdown
-	s.serviceCalls.Do(calls.Read, func() {
+	s.serviceCalls.Do(handoff.CallRead, func() {
 		meta, state, err = open()
 		if err == nil && !isBuiltinStore(s.snaps) {
 			state = s.serviceCalls.Stream(state, s.stopping, ErrRaftShutdown)
@@ -995,5 +994,5 @@ func (s *shared) untracked(source io.Reader) io.Reader {
 	if !isBuiltinStore(s.snaps) {
 		return source
 	}
-	return s.serviceCalls.Apart(calls.SnapshotWrite, source)
+	return s.serviceCalls.Apart(handoff.CallSnapshotWrite, source)
 }

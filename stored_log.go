@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/hashicorp/raft/internal/protocol/bysize"
+	"github.com/hashicorp/raft/internal/pacing"
 )
 
 // R10: There is no gap between the snapshot and the log. A stored entry at or below the snapshot's
@@ -34,7 +34,7 @@ type raftLog struct {
 	durable       uint64 // everything up to here is on disk: in a snapshot, or synced in the store
 
 	// sizes has the bytes of the entries. After a start it may lack those up to the snapshot.
-	sizes bysize.Log
+	sizes pacing.LogSize
 
 	// hasCommands is true if a command has been appended after the snapshot that the log started
 	// from when it was opened or last reset.

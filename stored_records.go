@@ -9,20 +9,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/batches"
-	"github.com/hashicorp/raft/internal/protocol/founding"
-	"github.com/hashicorp/raft/internal/storage/logbase"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/logbase"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file has the StableStore, and the hard state (term and vote) and the lease promise that a
-// node keeps there. The keys and their encodings are in internal/storage/stablekeys.
+// node keeps there. The keys and their encodings are in internal/stablekeys.
 
 // batchesOf returns the interface for writing several values to s atomically, and whether s has one
 // that is safe to use.
 func batchesOf(s StableStore) (BatchStableStore, bool) {
 	b, ok := s.(BatchStableStore)
-	return b, ok && batches.Usable(s)
+	return b, ok && stablekeys.CanSetAll(s)
 }
 
 // hardState is the state that must survive a crash (R1): the node's term, and its vote in that
@@ -566,7 +565,7 @@ func parseFollowedLeader(line string) (m followedLeader, ok bool) {
 
 // admission is the persistent record of whether a server started with JoinCluster may take part in
 // the cluster.
-type admission = founding.Admission
+type admission = clusterid.Admission
 
 // loadAdmission reads from the StableStore the record of whether this server may take part in the
 // cluster. It returns nil if there is none.

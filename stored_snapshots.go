@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/snapio"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/storage/logbase"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/logbase"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -334,15 +334,15 @@ func withSnapshot(logger hclog.Logger, meta *SnapshotMeta) hclog.Logger {
 // restoreFSM replaces the FSM's state by a snapshot's. It blocks as long as FSM.Restore does. After
 // an error the FSM's state is undefined. The caller must close source.
 func restoreFSM(fsm FSM, meta *SnapshotMeta, source io.ReadCloser, logger hclog.Logger) error {
-	return restoreCounted(fsm, meta, source, snapio.NewCounter(source), logger)
+	return restoreCounted(fsm, meta, source, snapdir.NewCounter(source), logger)
 }
 
 // restoreCounted is restoreFSM for a caller that watches the progress. counter reads from source.
-func restoreCounted(fsm FSM, meta *SnapshotMeta, source io.ReadCloser, counter *snapio.Counter, logger hclog.Logger) error {
+func restoreCounted(fsm FSM, meta *SnapshotMeta, source io.ReadCloser, counter *snapdir.Counter, logger hclog.Logger) error {
 	start := time.Now()
 	reader := &countingReadCloser{counter, source}
 	logger = withSnapshot(logger, meta)
-	stop := snapio.LogProgress(logger, "snapshot restore progress", counter, meta.Size)
+	stop := snapdir.LogProgress(logger, "snapshot restore progress", counter, meta.Size)
 	defer stop()
 	var err error
 	if d, ok := fsm.(DurableFSM); ok {
@@ -351,7 +351,7 @@ func restoreCounted(fsm FSM, meta *SnapshotMeta, source io.ReadCloser, counter *
 		err = fsm.Restore(reader)
 	}
 	if err != nil {
-		return redact.Mark(err, counter.Err())
+		return phrase.MarkPrivate(err, counter.Err())
 	}
 	metrics.MeasureSince([]string{"raft", "fsm", "restore"}, start)
 	metrics.SetGauge([]string{"raft", "fsm", "lastRestoreDuration"}, float32(time.Since(start).Milliseconds()))
@@ -814,7 +814,7 @@ func findStart(fsm DurableFSM, logs LogStore, snap entryID) (p startingPoint, er
 func lastDurable(fsm DurableFSM) (entryID, error) {
 	index, term, err := fsm.LastDurable()
 	if err != nil {
-		return entryID{}, fmt.Errorf("failed to get the FSM's last entry from LastDurable: %w", redact.Mark(err, nil))
+		return entryID{}, fmt.Errorf("failed to get the FSM's last entry from LastDurable: %w", phrase.MarkPrivate(err, nil))
 	}
 	return entryID{index, term}, nil
 }
@@ -903,7 +903,7 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 	if isOwn {
 		own.beginPersist()
 	}
-	err = redact.Mark(state.Persist(sink), nil)
+	err = phrase.MarkPrivate(state.Persist(sink), nil)
 	if err == nil && isOwn {
 		err = own.endPersist(true)
 	}

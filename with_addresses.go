@@ -11,12 +11,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/landmark"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file finds members that have restarted at another address than the configured one.
@@ -107,7 +106,7 @@ type addressBook struct {
 
 // refusedClaims rate-limits the log lines about servers that use a member's ID, and are not taken
 // for the member. There is one log for each part of R33.
-type refusedClaims struct{ duplicate, unknown, replaced failurelog.Log }
+type refusedClaims struct{ duplicate, unknown, replaced logging.Failures }
 
 // recurring returns the reason for a refusal that keeps recurring, or nil. Of the two kinds that
 // name the server's address, it prefers the more recent, because the server may have moved on.
@@ -324,7 +323,7 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 		q.firstErr = e.err
 		w.probe(q, ForwardHistory, q.named)
 	case e.err != nil:
-		if errors.Is(e.err, landmark.ErrForeignLog) {
+		if errors.Is(e.err, clusterid.ErrForeignLog) {
 			w.foreignServer = q.server()
 		}
 		w.refusals.unknown.Failed(w.env.now, w.env.logger.Error,
@@ -597,7 +596,7 @@ func (s *shared) identified(to Server, q *memberSearch, resp *ForwardResponse, e
 	case q.asks == ForwardIdentity:
 		e.named = s.trans.DecodePeer(resp.Addr)
 	case q.asks == ForwardHistory:
-		q.claimant, e.err = claimantOf(landmark.Parse(resp.History)), s.recognize(resp, q.configurations)
+		q.claimant, e.err = claimantOf(clusterid.ParseLandmarks(resp.History)), s.recognize(resp, q.configurations)
 	default:
 		e.err = q.claimant.readStatus(resp)
 	}
@@ -606,18 +605,18 @@ func (s *shared) identified(to Server, q *memberSearch, resp *ForwardResponse, e
 
 // recognize returns an error unless a response shows that its sender has this cluster's log.
 func (s *shared) recognize(resp *ForwardResponse, configurations []configEntry) error {
-	var known []landmark.Mark
+	var known []clusterid.Landmark
 	for _, c := range configurations {
 		known = append(known, landmarkOfConfiguration(c))
 	}
-	landmarks, own := landmark.Parse(resp.History), s.currentClusterID().Bound()
+	landmarks, own := clusterid.ParseLandmarks(resp.History), s.currentClusterID().Bound()
 	// A recovered member only offers the ID.
 	hasSameID := own != 0 && clusterid.Tag(resp.Cluster).ID() == own && !resp.Empty
 	if hasSameID { // a member keeps the list with which it was bootstrapped on a new disk
-		landmarks = slices.DeleteFunc(landmarks, func(m landmark.Mark) bool { return m.Index == 1 })
+		landmarks = slices.DeleteFunc(landmarks, func(m clusterid.Landmark) bool { return m.Index == 1 })
 	}
-	err := landmark.Recognize(landmarks, s.readLandmark, known, s.status().last.index)
-	if hasSameID && !errors.Is(err, landmark.ErrForeignLog) {
+	err := clusterid.Recognize(landmarks, s.readLandmark, known, s.status().last.index)
+	if hasSameID && !errors.Is(err, clusterid.ErrForeignLog) {
 		return nil // equal cluster IDs suffice if the logs have no entry left to compare
 	}
 	return err
@@ -628,14 +627,14 @@ func (s *shared) recognize(resp *ForwardResponse, configurations []configEntry) 
 // describe a sample of the log entries.
 func (s *shared) history() []uint64 {
 	st := s.status()
-	return landmark.Sample(landmarkOfConfiguration(st.latest), st.last.index, s.readLandmark)
+	return clusterid.SampleLog(landmarkOfConfiguration(st.latest), st.last.index, s.readLandmark)
 }
 
 // readLandmark reads the entry at index from the LogStore, and returns its landmark (index, term
 // and checksum) and its size. ok is false if the entry is missing or unreadable.
-func (s *shared) readLandmark(index uint64) (m landmark.Mark, size int, ok bool) {
+func (s *shared) readLandmark(index uint64) (m clusterid.Landmark, size int, ok bool) {
 	e := new(Log)
-	s.serviceCalls.Do(calls.Read, func() { ok = s.logs.GetLog(index, e) == nil })
+	s.serviceCalls.Do(handoff.CallRead, func() { ok = s.logs.GetLog(index, e) == nil })
 	if !ok {
 		return m, 0, false
 	}
@@ -644,7 +643,7 @@ func (s *shared) readLandmark(index uint64) (m landmark.Mark, size int, ok bool)
 
 // landmarkOf returns a log entry's index, its term and the CRC-64 of its data. For the bootstrap
 // entry it ignores the order of the servers, which may differ from one server to the next.
-func landmarkOf(e *Log) landmark.Mark {
+func landmarkOf(e *Log) clusterid.Landmark {
 	data := e.Data
 	if e.Index == 1 && e.Type == LogConfiguration {
 		if c, err := decodeConfiguration(data); err == nil {
@@ -652,13 +651,13 @@ func landmarkOf(e *Log) landmark.Mark {
 			data = EncodeConfiguration(c)
 		}
 	}
-	return landmark.Of(e.Index, e.Term, data)
+	return clusterid.LandmarkOf(e.Index, e.Term, data)
 }
 
 // landmarkOfConfiguration returns the index and checksum of a configuration, by which two servers
 // can tell that they have the same history.
-func landmarkOfConfiguration(c configEntry) landmark.Mark {
-	return landmark.Of(c.index, 0, EncodeConfiguration(c.config))
+func landmarkOfConfiguration(c configEntry) clusterid.Landmark {
+	return clusterid.LandmarkOf(c.index, 0, EncodeConfiguration(c.config))
 }
 
 // --- Telling a member from a machine that it has replaced
@@ -683,15 +682,15 @@ type seat struct {
 
 // listing is what one configuration says about a member.
 type listing struct {
-	configuration landmark.Mark
+	configuration clusterid.Landmark
 	term          uint64        // the configuration was written in this term, or in an earlier one
 	address       ServerAddress // "" if the configuration omits the member
 }
 
 // claimant is what a server with a member's ID has told about its log.
 type claimant struct {
-	configuration landmark.Mark // its latest one
-	last          entryID       // its last entry; the term is 0 if it is unknown
+	configuration clusterid.Landmark // its latest one
+	last          entryID            // its last entry; the term is 0 if it is unknown
 
 	// These fields come from the server's status.
 	commit  uint64
@@ -702,7 +701,7 @@ type claimant struct {
 // missed, and that may have given the ID to another machine. It returns 0 if c may be taken for the
 // member.
 func (s seat) missedBy(c claimant) uint64 {
-	if !c.has(listing{configuration: landmark.Mark{Index: s.admission.index}, term: s.admission.term}) {
+	if !c.has(listing{configuration: clusterid.Landmark{Index: s.admission.index}, term: s.admission.term}) {
 		return s.admission.index
 	}
 	listings := s.listings
@@ -759,7 +758,7 @@ func (c claimant) has(l listing) bool {
 }
 
 // claimantOf describes a server by the sample of its log.
-func claimantOf(sample []landmark.Mark) (c claimant) {
+func claimantOf(sample []clusterid.Landmark) (c claimant) {
 	if len(sample) > 0 {
 		c.configuration = sample[0]
 	}

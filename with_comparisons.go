@@ -14,12 +14,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/durations"
-	"github.com/hashicorp/raft/internal/node/again"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/protocol/compare"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/compare"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file compares the state machines of a cluster.
@@ -272,7 +271,7 @@ type comparisons struct {
 	storesVerdict bool // the StableStore accepts the key that records a diverged state
 
 	// repeats holds the pause between comparisons, which grows while the same servers ask for more.
-	repeats again.Backoff
+	repeats pacing.Backoff
 	askers  []ServerID // the servers that had asked for the last automatic comparison
 
 	// isStateCompared is true if the state has been compared since the start, and since the last
@@ -312,7 +311,7 @@ func (n *node) loadComparisons() error {
 		return nil
 	}
 	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Lock: n.conf().Coordinator.digestLock(), Go: func(compute func()) {
-		n.spawnCall(calls.Digest, func() {
+		n.spawnCall(handoff.CallDigest, func() {
 			defer n.fsm.namePanic(digestTask{})
 			compute()
 		})
@@ -520,7 +519,7 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.node.compareInterval(l.node.conf())
 	if interval < 0 {
-		return durations.Longest
+		return pacing.Longest
 	}
 	askers, least := c.askersOf(l), min(2*l.node.conf().answerTimeout(), interval)
 	switch {
@@ -533,7 +532,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	case l.node.fsm.digests.HasChanged.Load():
 		return interval
 	default:
-		return durations.Longest
+		return pacing.Longest
 	}
 }
 

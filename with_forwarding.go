@@ -15,12 +15,11 @@ import (
 
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/founding"
-	"github.com/hashicorp/raft/internal/protocol/pace"
-	"github.com/hashicorp/raft/internal/redact"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
@@ -100,7 +99,7 @@ type forwardLine struct {
 	bytes    int           // how large the next batch may be, if that is above promptBytes
 	readTime time.Duration // the shortest time that a read index has taken; 0 before the first
 	trip     time.Duration // the same for a batch of commands
-	pace     pace.Follower
+	pace     pacing.Follower
 }
 
 // offer records whether the current leader has announced that it accepts forwarded calls.
@@ -675,7 +674,7 @@ func (s *shared) forwardResponse() *ForwardResponse {
 // refusalResponse builds the response that rejects a forwarded request.
 func (s *shared) refusalResponse(reason error) *ForwardResponse {
 	resp := s.forwardResponse()
-	resp.Reason = []byte(redact.Text(reason))
+	resp.Reason = []byte(phrase.RedactedText(reason))
 	return resp
 }
 
@@ -698,7 +697,7 @@ func (s *shared) identity() *ForwardResponse {
 		numbers[0] = 0 // hide this server's disk ID, so that it cannot count as a founder
 	}
 	if len(numbers) > 0 && s.config.Load().JoinAsNonvoter {
-		numbers[0], numbers[1] = 0, founding.NonvoterList
+		numbers[0], numbers[1] = 0, clusterid.NonvoterList
 	}
 	st, resp := s.status(), s.forwardResponse()
 	resp.Leader, resp.LeaderAddress = []byte(st.leader.ID), []byte(st.leader.Address)
@@ -845,7 +844,7 @@ func (b *receivedBatch) settled() {
 		indexes[i] = f.log.Index
 		// All rejected commands share the reason, and the size of one says nothing about the others.
 		if f.err != nil && (f.err != ErrEntryTooLarge || resp.Reason == nil) {
-			resp.Reason = []byte(redact.Text(f.err))
+			resp.Reason = []byte(phrase.RedactedText(f.err))
 		}
 	}
 	all := &b.server.received

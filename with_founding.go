@@ -11,11 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/codec/printable"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/founding"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
+	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file implements JoinCluster: servers that know only a common list of addresses found a
@@ -212,11 +210,11 @@ func (n *node) admit(a *admission, done func(error)) {
 
 // introductionOf converts the response to a ForwardIdentity request into the input that package
 // founding needs for its decision.
-func introductionOf(resp *ForwardResponse, err error) founding.Introduction {
+func introductionOf(resp *ForwardResponse, err error) clusterid.Introduction {
 	if err != nil {
-		return founding.Introduction{Err: err}
+		return clusterid.Introduction{Err: err}
 	}
-	i := founding.Introduction{ID: string(resp.ID), Leader: string(resp.Leader), HasLog: !resp.Empty}
+	i := clusterid.Introduction{ID: string(resp.ID), Leader: string(resp.Leader), HasLog: !resp.Empty}
 	i.Tag, i.Former = clusterid.Tag(resp.Cluster), resp.formerCluster()
 	i.Number, i.List, i.Founders = resp.origin()
 	return i
@@ -261,7 +259,7 @@ func (c *joiner) run() {
 		case <-ctx.Done():
 		}
 	})
-	var before []founding.Introduction
+	var before []clusterid.Introduction
 	lastSuccess := time.Now()
 	for round := 0; c.status().last.index == 0 && ctx.Err() == nil; round++ {
 		a, timeout := c.admission.Load(), c.config.Load().pollTimeout(round)
@@ -289,10 +287,10 @@ func (c *Config) pollTimeout(round int) time.Duration {
 
 // askAll requests the identities of all listed servers in parallel. Once one has named a leader,
 // the others get no more time than in the first round.
-func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration) []founding.Introduction {
+func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration) []clusterid.Introduction {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	all := make([]founding.Introduction, len(a.Servers))
+	all := make([]clusterid.Introduction, len(a.Servers))
 	var answered sync.WaitGroup
 	for i, addr := range a.Servers {
 		if addr == string(c.localAddr) {
@@ -312,11 +310,11 @@ func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration
 
 // findFormerMembers asks the listed servers that hold up the admission whether they were removed,
 // and notes the answers in now. A server that does not answer counts as a member.
-func (c *joiner) findFormerMembers(ctx context.Context, a *admission, now []founding.Introduction, timeout time.Duration) {
+func (c *joiner) findFormerMembers(ctx context.Context, a *admission, now []clusterid.Introduction, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var answered sync.WaitGroup
-	for _, i := range founding.Holdouts(now) {
+	for _, i := range clusterid.Holdouts(now) {
 		answered.Go(func() {
 			status, err := askStatus(ctx, c.trans, c.localID, "", ServerAddress(a.Servers[i]))
 			now[i].IsRemoved = err == nil && string(status.ID) == now[i].ID && status.Role == RoleRemoved
@@ -327,7 +325,7 @@ func (c *joiner) findFormerMembers(ctx context.Context, a *admission, now []foun
 
 // take carries out step, the next action of a server without a log. The action is to bootstrap the
 // cluster, join it as a founder, ask the leader for admission, or wait.
-func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now []founding.Introduction) error {
+func (c *joiner) take(ctx context.Context, a *admission, step clusterid.FoundingStep, now []clusterid.Introduction) error {
 	next := *a
 	switch {
 	case step.Found:
@@ -342,7 +340,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 		}
 		// Reuse the ID of an interrupted founding, since other servers may have it.
 		next.Cluster = cmp.Or(c.currentClusterID().Bound(), drawClusterID())
-		if slices.ContainsFunc(now, func(s founding.Introduction) bool { return s.Tag == clusterid.Absent }) {
+		if slices.ContainsFunc(now, func(s clusterid.Introduction) bool { return s.Tag == clusterid.Absent }) {
 			// Some server uses no cluster ID, so the first leader decides on the ID.
 			next.Cluster = 0
 		}
@@ -351,7 +349,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 		c.submit(&bootstrapCall{first, f, &next}, f.respond)
 		return f.Error()
 	case step.Enter != nil:
-		next.Founders, next.Cluster = step.Enter, founding.ClusterID(now, step.Enter)
+		next.Founders, next.Cluster = step.Enter, clusterid.OfFounders(now, step.Enter)
 		c.logger.Info("the cluster has been founded, with this server as a voter")
 	case step.Ask != "":
 		ctx, cancel := context.WithTimeout(ctx, admissionTimeout+foundingTimeout)
@@ -396,12 +394,12 @@ const promptLines = 5
 // and the first of those is never held back.
 func (c *joiner) waitFor(what string, needsOperator bool) {
 	c.awaited.Store(&what)
-	isTooSoon := c.lines >= promptLines && time.Since(c.lastLineAt) < failurelog.Interval
+	isTooSoon := c.lines >= promptLines && time.Since(c.lastLineAt) < logging.Interval
 	if isFirstWarning := needsOperator && !c.hasWarned; !isFirstWarning && (what == c.lastLine || isTooSoon) {
 		return
 	}
 	c.lines, c.lastLine, c.lastLineAt = c.lines+1, what, time.Now()
-	shown := printable.Line(what) // loggers escape values, but not the message
+	shown := phrase.PrintableLine(what) // loggers escape values, but not the message
 	if needsOperator {
 		c.hasWarned = true
 		c.logger.Warn("this server has no log yet, and waits for " + shown)

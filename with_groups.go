@@ -14,17 +14,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/durations"
-	"github.com/hashicorp/raft/internal/node/budget"
-	"github.com/hashicorp/raft/internal/node/ondemand"
-	"github.com/hashicorp/raft/internal/node/pauses"
+	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
-	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/progress"
 )
 
 // This file is the Coordinator, through which the groups of a process share their work. It keeps
@@ -68,15 +66,15 @@ type Coordinator struct {
 	trans   WithForwarding
 	timeout time.Duration // no node has a shorter LeaderLeaseTimeout or HeartbeatTimeout
 	stop    context.CancelFunc
-	totals  *totals.Totals // those of the host; nil if package raftgroups has not made the Coordinator
+	totals  *metrics.Totals // those of the host; nil if package raftgroups has not made the Coordinator
 
 	// Safe for any goroutine.
 	goroutines  sync.WaitGroup
 	hasWarned   atomic.Bool
-	pool        ondemand.Pool // runs the main loops, disk writers and FSMs of all groups
-	pauses      *pauses.Log
+	pool        handoff.Pool // runs the main loops, disk writers and FSMs of all groups
+	pauses      *pacing.Pauses
 	turns       electionTurns
-	budget      *budget.Host
+	budget      *pacing.Budget
 	digesting   chan struct{} // capacity 1; filled while a group computes a digest
 	diskStalled atomic.Bool
 	isDraining  atomic.Bool
@@ -123,7 +121,7 @@ func NewCoordinator(id ServerID, trans WithForwarding, timeout time.Duration) (*
 	if id == "" || trans == nil || timeout < 5*time.Millisecond {
 		return nil, errors.New("a Coordinator needs an ID, a transport, and a timeout of at least 5 ms")
 	}
-	c := newCoordinator(id, durations.Bounded(timeout), time.Now())
+	c := newCoordinator(id, pacing.Bounded(timeout), time.Now())
 	ctx, stop := context.WithCancel(context.Background())
 	c.trans, c.stop = trans, stop
 	if t, ok := trans.(Transport); ok { // a host that has lost its disk knows no other addresses
@@ -140,8 +138,8 @@ func newCoordinator(id ServerID, timeout time.Duration, now time.Time) *Coordina
 	return &Coordinator{
 		header:  RPCHeader{ProtocolVersion: ProtocolVersionMax, ID: []byte(id)},
 		timeout: timeout,
-		pauses:  pauses.New(timeout/ticksPerTimeout, now),
-		budget:  budget.NewHost(),
+		pauses:  pacing.NewPauses(timeout/ticksPerTimeout, now),
+		budget:  pacing.NewBudget(),
 		members: map[string]*groupMember{},
 
 		digesting: make(chan struct{}, 1),
@@ -158,11 +156,11 @@ func (c *Coordinator) digestLock() chan struct{} {
 }
 
 // newTotals returns the totals of a new node, which also add to those of its host. c may be nil.
-func (c *Coordinator) newTotals() *totals.Totals {
+func (c *Coordinator) newTotals() *metrics.Totals {
 	if c == nil {
-		return totals.New(time.Now(), nil)
+		return metrics.NewTotals(time.Now(), nil)
 	}
-	return totals.New(time.Now(), c.totals)
+	return metrics.NewTotals(time.Now(), c.totals)
 }
 
 // isFirstToWarn reports whether a starting node should log the warnings that concern the whole
@@ -304,7 +302,7 @@ type groupMember struct {
 	idle idleVerdict // guarded by node.mu
 
 	// cache is the group's share of the memory for cached entries (R40); owned by the main loop.
-	cache budget.Share
+	cache pacing.Share
 }
 
 // batchedNode is the part of a node that sends and answers the heartbeats in a Coordinator's
@@ -322,7 +320,7 @@ func newGroupMember(n batchedNode, e *environment) *groupMember {
 	}
 	return &groupMember{
 		coordinator: c, name: e.conf().Group, node: n, env: e,
-		cache: budget.Share{Pool: &c.budget.Cache},
+		cache: pacing.Share{Pool: &c.budget.Cache},
 	}
 }
 
@@ -372,8 +370,8 @@ func (n *node) flushGroup() {
 // init gives package raftgroups access to a Coordinator's totals and memory budget, and to the
 // calls for groups that do not run on this host.
 func init() {
-	private.CountInto = func(c any, host *totals.Totals) { c.(*Coordinator).totals = host }
-	private.BudgetOfCoordinator = func(c any) *budget.Host { return c.(*Coordinator).budget }
+	private.CountInto = func(c any, host *metrics.Totals) { c.(*Coordinator).totals = host }
+	private.BudgetOfCoordinator = func(c any) *pacing.Budget { return c.(*Coordinator).budget }
 	private.WatchAbsent = func(c, network any, note func(group, leader, address []byte)) {
 		c.(*Coordinator).noteAbsent.Store(&note)
 		network.(*NetworkTransport).core.OnAbsent(note)
@@ -387,11 +385,11 @@ func (c *Coordinator) SetMemoryBudget(bytes int) { c.budget.Resize(bytes) }
 
 // proposalShare returns a new share of the memory for proposals, which has no limit without a
 // Coordinator.
-func (c *Coordinator) proposalShare() budget.Share {
+func (c *Coordinator) proposalShare() pacing.Share {
 	if c == nil {
-		return budget.Share{}
+		return pacing.Share{}
 	}
-	return budget.Share{Pool: &c.budget.Proposals}
+	return pacing.Share{Pool: &c.budget.Proposals}
 }
 
 // applyBytes returns how many bytes of entries may be passed to the FSM at a time. At least one
@@ -405,7 +403,7 @@ func (m *groupMember) applyBytes() int {
 
 // hostBudgetFor returns the limits on the bytes that all groups have in flight to a server, or nil
 // without a Coordinator.
-func (c *Coordinator) hostBudgetFor(id ServerID) *budget.Destination {
+func (c *Coordinator) hostBudgetFor(id ServerID) *pacing.Destination {
 	if c == nil {
 		return nil
 	}
@@ -458,7 +456,7 @@ func (in *outgoingSnapshot) awaitSlot() (release func(), ok bool) {
 // wait before sending the given number of bytes. The nodes of a Coordinator share one limiter. The
 // wait is capped so that each transfer gets at least minSendRate; a receiver would consider a
 // slower transfer dead.
-func (s *shared) paceOfSnapshots(rate int64, bytes int) (*budget.Rate, time.Duration) {
+func (s *shared) paceOfSnapshots(rate int64, bytes int) (*pacing.Rate, time.Duration) {
 	if c := s.config.Load().Coordinator; c != nil {
 		return &c.budget.SendRate, min(c.budget.SendRate.Pause(rate), time.Duration(bytes)*time.Second/minSendRate)
 	}
@@ -652,7 +650,7 @@ func compareServers[S ~string](group string, a, b S) int {
 // --- Pauses of the process (R37)
 
 // hostPauses returns the record of the pauses of the process, or nil without a Coordinator.
-func (m *groupMember) hostPauses() *pauses.Log {
+func (m *groupMember) hostPauses() *pacing.Pauses {
 	if m == nil {
 		return nil
 	}
@@ -998,7 +996,7 @@ func (c *Coordinator) checkTimeout(from ServerID, timeout time.Duration, clock f
 		return
 	}
 	now, last := clock(), c.otherTimeout.Load()
-	if last != nil && now.Sub(last.at) < failurelog.Interval {
+	if last != nil && now.Sub(last.at) < logging.Interval {
 		return
 	}
 	err := fmt.Errorf("its Silence is %v, and that of %s is %v: give all hosts the same", c.timeout, from, timeout)
@@ -1011,7 +1009,7 @@ func (c *Coordinator) checkTimeout(from ServerID, timeout time.Duration, clock f
 // timeoutMismatch returns an error if checkTimeout keeps finding another server's timeout to
 // differ.
 func (c *Coordinator) timeoutMismatch() error {
-	if last := c.otherTimeout.Load(); last != nil && time.Since(last.at) < 2*failurelog.Interval {
+	if last := c.otherTimeout.Load(); last != nil && time.Since(last.at) < 2*logging.Interval {
 		return last.err
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -345,7 +345,7 @@ func TestSnapshotSendsAreLimitedForEachDestination(t *testing.T) {
 		}
 		expect := func(when string, more int32) {
 			t.Helper()
-			if synctest.Wait(); begun.Load() != budget.SnapshotsAtOnce+more {
+			if synctest.Wait(); begun.Load() != pacing.SnapshotsAtOnce+more {
 				t.Errorf("%s: %d snapshots have begun", when, begun.Load())
 			}
 		}

@@ -9,16 +9,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/progress"
 )
 
 // This file finds a server's own conditions and, on a leader, those of its peers, and keeps them
-// for Status and the log. Package internal/protocol/health has the list of conditions, and the
+// for Status and the log. Package internal/health has the list of conditions, and the
 // abilities that each takes away.
 
 // ownHealth holds what a server records only in order to know its conditions.
@@ -47,7 +46,7 @@ type ownHealth struct {
 
 	// problemLog limits how often the warning "this server has a lasting problem" is repeated. That
 	// warning covers the conditions that no other log message announces.
-	problemLog failurelog.Log
+	problemLog logging.Failures
 }
 
 // conditions returns this server's conditions, as far as its main loop knows.
@@ -241,7 +240,7 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 			p.Lasted.Duration = now.Sub(since)
 		}
 		if err := f.byCondition[c].err; err != nil {
-			p.Error = redact.Text(err)
+			p.Error = phrase.RedactedText(err)
 		}
 		all = append(all, p)
 	}
@@ -327,7 +326,7 @@ func (n *node) checkConditions() {
 	n.updateConditions(true)
 	var longLived health.Conditions
 	for c := range (n.ownHealth.conditions.flags() & conditionsWithoutLogLine).Each() {
-		longLived |= health.If(n.now.Sub(n.ownHealth.conditions.byCondition[c].at) >= failurelog.Lasting, c)
+		longLived |= health.If(n.now.Sub(n.ownHealth.conditions.byCondition[c].at) >= logging.Lasting, c)
 	}
 	if longLived == 0 {
 		n.ownHealth.problemLog.Over(n.now, n.logger.Info, "this server's lasting problem is over")
@@ -345,7 +344,7 @@ func (n *node) checkConditions() {
 		n.ownHealth.isRereading = true
 		// A store that reads several entries at once reports the first of them.
 		count := 1 + min(maxApplyRange, n.log.durable-min(n.log.durable, damage.Index))
-		n.spawnCall(calls.Read, func() {
+		n.spawnCall(handoff.CallRead, func() {
 			_, err := readEntries(n.logs, damage.Index, int(count), requestBytes)
 			n.deliver(damageRereadEvent{damage, err})
 		})
@@ -567,7 +566,7 @@ func (p *peer) conditions() health.Conditions {
 // peerFailureTimeout is how long a peer must fail to take entries before the leader treats that as
 // a health problem, and not as a passing fault.
 func (c *Config) peerFailureTimeout() time.Duration {
-	return max(failurelog.Lasting, c.hungWriteTimeout())
+	return max(logging.Lasting, c.hungWriteTimeout())
 }
 
 // fail records that a request with entries or a snapshot has failed.

@@ -8,10 +8,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // telemetry turns protocol events into log lines, metrics and observations, so that protocol code
@@ -42,19 +41,19 @@ type telemetry struct {
 	snapshotLogger hclog.Logger
 
 	// These fields rate-limit log lines about writes to the stores.
-	failedWrites, slowWrites, hungWrite failurelog.Log
+	failedWrites, slowWrites, hungWrite logging.Failures
 
 	// failedReads rate-limits log lines about failed reads of committed entries.
-	failedReads failurelog.Log
+	failedReads logging.Failures
 
-	hungFSM, failedRestores         failurelog.Log
-	failedSnapshots, failedReceipts failurelog.Log
+	hungFSM, failedRestores         logging.Failures
+	failedSnapshots, failedReceipts logging.Failures
 
 	// elections rate-limits log lines about elections without a winner.
-	elections failurelog.Log
+	elections logging.Failures
 
-	votes       map[ServerID]*failurelog.Log
-	lateAnswers failurelog.Log
+	votes       map[ServerID]*logging.Failures
+	lateAnswers logging.Failures
 
 	// quorumLostIn is the last term in which this leader could not reach a majority.
 	quorumLostIn uint64
@@ -62,12 +61,12 @@ type telemetry struct {
 
 // peerFailureLogs rate-limits the leader's log lines about failures with one peer.
 type peerFailureLogs struct {
-	heartbeats, replication failurelog.Log
+	heartbeats, replication logging.Failures
 
 	// callBack rate-limits the warning that a Staging peer cannot reach the leader.
-	callBack failurelog.Log
+	callBack logging.Failures
 
-	brokenPipeline failurelog.Log
+	brokenPipeline logging.Failures
 	pipelining     bool // the peer is receiving entries through a pipeline
 
 	last failure // the most recent failure of any kind
@@ -76,7 +75,7 @@ type peerFailureLogs struct {
 // unlessFailing returns a null logger while any of the given failures persists, and the node's
 // logger otherwise. This keeps each retry of a failing operation from logging the same details
 // again.
-func (t *telemetry) unlessFailing(failureLogs ...*failurelog.Log) hclog.Logger {
+func (t *telemetry) unlessFailing(failureLogs ...*logging.Failures) hclog.Logger {
 	for _, failures := range failureLogs {
 		if failures.Lasts() {
 			return hclog.NewNullLogger()
@@ -158,7 +157,7 @@ func (t *telemetry) voteFailed(from ServerID, term uint64, err error) {
 		return
 	}
 	if t.votes[from] == nil {
-		t.votes[from] = new(failurelog.Log)
+		t.votes[from] = new(logging.Failures)
 	}
 	t.votes[from].Failed(t.env.now, t.logger.Error, "failed to make requestVote RPC", "target", from, "error", err, "term", term)
 }
@@ -586,7 +585,7 @@ func (t *telemetry) received(in *incomingSnapshot, snapshot string) {
 // sends its FSM's error there, which may quote the snapshot.
 func withoutRestoreCause(err error) error {
 	if head := phrase.UpToRestoreCause(err.Error()); head != "" {
-		return errors.New(head + redact.Notice)
+		return errors.New(head + phrase.RedactionNotice)
 	}
 	return err
 }

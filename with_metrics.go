@@ -7,13 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/node/ondemand"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/metrics"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
-	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/progress"
 )
 
 // This file emits the metrics that belong to no single event of the protocol; with_logging.go has
@@ -192,7 +190,7 @@ func (s *shared) emitLogAge() {
 	defer s.gaugeWorkers.isEmittingLogAge.Store(false)
 	age := float32(0)
 	if s.status().state == Leader && metrics.Installed() { // FirstIndex may be expensive
-		s.serviceCalls.Do(calls.Read, func() { age = s.oldestLogAge() })
+		s.serviceCalls.Do(handoff.CallRead, func() { age = s.oldestLogAge() })
 	}
 	metrics.SetGauge([]string{"raft", "leader", "oldestLogAge"}, age)
 }
@@ -302,8 +300,8 @@ type callCounts struct {
 	calls      [len(metricCalls)]metrics.Counter
 	commitTime metrics.Timer
 
-	emitter   *ondemand.Worker // owned by the main loop; nil until there is something to emit
-	stoppedAt time.Time        // when the emitter noticed that the node stops; owned by the emitter
+	emitter   *handoff.Worker // owned by the main loop; nil until there is something to emit
+	stoppedAt time.Time       // when the emitter noticed that the node stops; owned by the emitter
 }
 
 // countCall counts one call. Any goroutine may call it, also on a zero Raft.
@@ -338,7 +336,7 @@ func (c *callCounts) flush(s *shared) {
 	}
 	if c.emitter == nil {
 		step := func() bool { return c.emitSome(s.isStopping()) }
-		c.emitter = &ondemand.Worker{HasWork: c.isPending, Step: step, Go: s.workers.Go}
+		c.emitter = &handoff.Worker{HasWork: c.isPending, Step: step, Go: s.workers.Go}
 	}
 	c.emitter.Wake()
 }
@@ -369,11 +367,11 @@ func (c *callCounts) emitSome(isStopping bool) bool {
 // This section feeds the counters and histograms that the admin handlers serve.
 
 func init() {
-	private.TotalsOf = func(node any) *totals.Totals { return node.(*Raft).ownTotals() }
+	private.TotalsOf = func(node any) *metrics.Totals { return node.(*Raft).ownTotals() }
 }
 
 // ownTotals returns the node's totals, or nil for a zero Raft.
-func (s *shared) ownTotals() *totals.Totals {
+func (s *shared) ownTotals() *metrics.Totals {
 	if s == nil {
 		return nil
 	}
@@ -381,7 +379,7 @@ func (s *shared) ownTotals() *totals.Totals {
 }
 
 // countOutcome counts a proposed command by the error that its caller gets. t may be nil.
-func countOutcome(t *totals.Totals, err error) {
+func countOutcome(t *metrics.Totals, err error) {
 	switch {
 	case t == nil:
 	case err == nil:
@@ -395,7 +393,7 @@ func countOutcome(t *totals.Totals, err error) {
 
 // observeCommit measures the commit of the futures' commands, once for all that were appended
 // together.
-func observeCommit(t *totals.Totals, futures []*logFuture, now time.Time) {
+func observeCommit(t *metrics.Totals, futures []*logFuture, now time.Time) {
 	var appendedAt time.Time
 	for _, f := range futures {
 		if f.log.Type == LogCommand && f.log.AppendedAt != appendedAt {

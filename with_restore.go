@@ -11,14 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/backupcall"
-	"github.com/hashicorp/raft/internal/codec/archive"
-	"github.com/hashicorp/raft/internal/node/calls"
-	"github.com/hashicorp/raft/internal/node/snapio"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
-	"github.com/hashicorp/raft/internal/redact"
+	"github.com/hashicorp/raft/internal/handoff"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/progress"
+	"github.com/hashicorp/raft/internal/snapdir"
 )
 
 // This file replaces a cluster's state by a user's snapshot or backup.
@@ -119,7 +119,7 @@ func (l *leadership) beginRestore(call *restoreCall) {
 		call.config = n.configs.latest()
 		call.abandoned = make(chan struct{})
 		l.restore = call
-		n.spawnCall(calls.SnapshotWrite, func() {
+		n.spawnCall(handoff.CallSnapshotWrite, func() {
 			sink, err := n.writeRestore(call)
 			n.deliver(restoreWrittenEvent{call, sink, err})
 		})
@@ -137,7 +137,7 @@ func (l *leadership) failRestore(err error) {
 	close(call.abandoned)
 	if call.sink != nil && !call.isClosingSink {
 		// An error from Cancel is ignored, because the caller gets err.
-		l.node.spawnCall(calls.SnapshotWrite, func() { _ = call.sink.Cancel() })
+		l.node.spawnCall(handoff.CallSnapshotWrite, func() { _ = call.sink.Cancel() })
 	}
 	call.future.respond(err)
 }
@@ -209,7 +209,7 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 	switch {
 	case l == nil || l.restore != call: // the restore was given up, and its future has already failed
 		if e.sink != nil {
-			n.spawnCall(calls.SnapshotWrite, func() { _ = e.sink.Cancel() })
+			n.spawnCall(handoff.CallSnapshotWrite, func() { _ = e.sink.Cancel() })
 		}
 	case e.err != nil:
 		l.failRestore(withoutEffect(e.err))
@@ -548,7 +548,7 @@ func (n *node) rollBack(attempt *restoreAttempt) {
 // Once the server has stepped down to wait, each call tries once, after a pause.
 func (n *node) removeRefusedSnapshot(attempt *restoreAttempt, isRepeated bool) {
 	sink, _ := asRevocableSink(attempt.call.sink)
-	n.spawnCall(calls.SnapshotWrite, func() {
+	n.spawnCall(handoff.CallSnapshotWrite, func() {
 		if isRepeated && sleepUnlessClosed(restoreRetry, nil, n.stopping) != nil {
 			return
 		}
@@ -635,8 +635,8 @@ func (r *Raft) writeBackup(ctx context.Context, w io.Writer) error {
 	if own.Cluster != 0 {
 		origin.Cluster = own.Cluster.String()
 	}
-	source := snapio.NewCounter(snapio.WithContext(ctx, trustedState{state, r.shared}))
-	defer snapio.LogProgress(r.logger, "backup progress", source, meta.Size)()
+	source := snapdir.NewCounter(snapdir.WithContext(ctx, trustedState{state, r.shared}))
+	defer snapdir.LogProgress(r.logger, "backup progress", source, meta.Size)()
 	text, err := json.Marshal(struct {
 		*SnapshotMeta
 		archive.Origin
@@ -772,13 +772,13 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 	// The cluster must require the archive's FSM version before it gets the state. If that raises
 	// the required version, even a failed restore has had an effect.
 	requiredBefore := r.Status().RequiredVersion
-	source := snapio.NewCounter(snapio.CheckAtEnd(state, func() error {
+	source := snapdir.NewCounter(snapdir.CheckAtEnd(state, func() error {
 		if !isStillWanted() {
 			return ctx.Err()
 		}
 		return r.RequireVersion(ctx, origin.RequiredVersion)
 	}))
-	defer snapio.LogProgress(r.logger, "backup restore progress", source, meta.Size)()
+	defer snapdir.LogProgress(r.logger, "backup restore progress", source, meta.Size)()
 	err = r.restore(meta, source, timeout, true)
 	if err != nil && r.Status().RequiredVersion > requiredBefore {
 		return withEffect(err)
@@ -806,7 +806,7 @@ func (r *Raft) serveBackup(rpc RPC, req *ForwardRequest) (resp *ForwardResponse,
 	resp = r.forwardResponse()
 	step := req.backupStep()
 	result, err := r.backups.Serve(pulledNode{r}, r.stopping, step)
-	err = redact.Reveal(err) // whoever may take a backup may learn why the FSM refuses one
+	err = phrase.Reveal(err) // whoever may take a backup may learn why the FSM refuses one
 	if step.Step == backupcall.Pull && len(result) == 0 && err == nil {
 		r.noteBackupDelivered()
 	}

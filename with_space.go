@@ -4,10 +4,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -158,7 +158,7 @@ func (m *spaceMeasuredEvent) crowdsLog(logBytes int64) bool {
 }
 
 // newSpaceWatch also returns the store's rule for snapshots by size, which needs a watched disk.
-func newSpaceWatch(e *environment, log *raftLog) (w spaceWatch, rule bysize.Rule) {
+func newSpaceWatch(e *environment, log *raftLog) (w spaceWatch, rule pacing.SnapshotRule) {
 	w = spaceWatch{env: e, appended: log.bytesAfterSnapshot()}
 	if s, ok := e.snaps.(*FileSnapshotStore); ok && s.files.Watch.Measure != nil && (e.conf().Coordinator == nil || s.files.Watch.Shared != nil) {
 		w.store, w.spent, rule = &s.files, w.appended, s.rule

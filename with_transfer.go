@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/node/again"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/progress"
 )
 
 // This file transfers the leadership to another server. The leader brings the target's log up to
@@ -393,7 +393,7 @@ func (h *handover) expire(now time.Time) {
 // pause, and the successor must show what any of them needs and none of them waives.
 //
 // Most reasons need a fitter voter. Servers report their drawbacks, the reasons why they should not
-// lead, in heartbeat responses. Package internal/protocol/health orders those strictly, so that
+// lead, in heartbeat responses. Package internal/health orders those strictly, so that
 // transfers cannot cycle. A server with drawbacks also campaigns later (shouldDelayCampaign).
 //
 // Each attempt holds up writes, so the next waits for up to ten election timeouts. After low space,
@@ -690,7 +690,7 @@ func (s *succession) takeOver(term uint64) {
 // leadership.
 type yieldPause struct {
 	until   time.Time
-	backoff again.Backoff
+	backoff pacing.Backoff
 }
 
 func (y *yieldPause) begin(now time.Time) {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/again"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/progress"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/progress"
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
@@ -653,7 +653,7 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 	for range 3 {
 		s.do([]string{"lead", "n1"})
 		s.do([]string{"wait", "2s", "n1"})
-		if n.leadership != nil || n.succession.forFitness.backoff != (again.Backoff{}) {
+		if n.leadership != nil || n.succession.forFitness.backoff != (pacing.Backoff{}) {
 			t.Fatalf("n1 is %v, and its transfer backoff is %v; want a follower without backoff", n.state, n.succession.forFitness.backoff)
 		}
 		s.now = s.now.Add(24 * time.Hour)

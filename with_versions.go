@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file keeps commands away from servers whose state machines are too old to understand them.

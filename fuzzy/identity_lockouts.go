@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/clusterid"
 )
 
 // This file checks for lock-outs. In a lock-out, members of the same cluster refuse each other

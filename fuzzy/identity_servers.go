@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 

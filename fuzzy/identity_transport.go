@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/clusterid"
 )
 
 // This file has the transport that the servers use in the random scenarios. The transport can route

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
 )

@@ -8,10 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/transport/addressof"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
@@ -41,7 +40,7 @@ func listedAddress(s *raft.Status, id raft.ServerID) raft.ServerAddress {
 
 // claimOf returns the claim of the server s, by the configuration of the server witness.
 func claimOf(s, witness *raft.Status) phrase.Claim {
-	return phrase.Claim{ID: string(s.ID), Configured: string(listedAddress(witness, s.ID)), Other: string(addressof.Server(*s))}
+	return phrase.Claim{ID: string(s.ID), Configured: string(listedAddress(witness, s.ID)), Other: string(hostcall.AddressOfServer(*s))}
 }
 
 // overrules reports whether a lists b elsewhere than b does, and seems to know better. A replaced
@@ -141,7 +140,7 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 		remedy = "see " + refusedMoveGuide + ": a change of its address needs a leader."
 	} else if m.Voter || m.Staging {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
-			words.Operands(c.ID), words.Operands(c.ID, c.Other), v.operand(addressof.Leader(*v.latestStatus)))
+			words.Operands(c.ID), words.Operands(c.ID, c.Other), v.operand(hostcall.AddressOfLeader(*v.latestStatus)))
 	}
 	return c.Caution() + fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
 		"If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",

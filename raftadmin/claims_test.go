@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"

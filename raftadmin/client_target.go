@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file sends a command to one URL after another, until a server of the right cluster takes it.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/redact"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
@@ -98,7 +98,7 @@ func TestGuardsOnHosts(t *testing.T) {
 		_, _, _ = halted.Propose(t.Context(), nil)
 	}
 	<-halted.Done()
-	cause := redact.Text(halted.Err())
+	cause := phrase.RedactedText(halted.Err())
 	s.await("status @n1", 1, "has failed in 1 group", "The group b has stopped on n3: "+cause, "halted at entry")
 	s.await("status URL/n2", 1, cause)
 	s.await("compare -group b @n1", 1, "n1 and n2 have the same state", "n3 was not compared")

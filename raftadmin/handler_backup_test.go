@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/raftnode"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/redact"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // readyTimeout returns the limit of a readiness check. By default it is just under a second, after
@@ -30,7 +30,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout(h.Raft))
 	defer cancel()
 	if err := checkReady(ctx, h.Raft); err != nil {
-		serveError(w, redact.Error(err), http.StatusServiceUnavailable)
+		serveError(w, phrase.RedactError(err), http.StatusServiceUnavailable)
 		return
 	}
 	serveLine(w, "ready")

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/panics"
+	"github.com/hashicorp/raft/internal/handoff"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
@@ -87,7 +87,7 @@ func (s *stallWatch) await(step func() (int, error)) (int, error) {
 type watchedBody struct {
 	io.ReadCloser
 	stallWatch
-	panics panics.Relay // a restore reads on a goroutine of the node
+	panics handoff.PanicRelay // a restore reads on a goroutine of the node
 }
 
 func (b *watchedBody) Read(p []byte) (n int, err error) {

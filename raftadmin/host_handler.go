@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 )
 

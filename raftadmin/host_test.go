@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftadmin/internal/terminal"
 )
 

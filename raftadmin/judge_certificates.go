@@ -12,9 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/codec/pemfile"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file checks the servers' TLS certificates. An expired certificate does not break open
@@ -36,7 +35,7 @@ type certificateFinding struct {
 
 // readCertificate interprets the texts with which a server reports on a certificate.
 func readCertificate(c raft.Certificate) certificateFinding {
-	f := certificateFinding{Certificate: c, isUnusable: strings.Contains(c.Warning, pemfile.Unusable)}
+	f := certificateFinding{Certificate: c, isUnusable: strings.Contains(c.Warning, attest.Unusable)}
 	f.caller, f.called = phrase.HandshakeEnds(c.Error)
 	return f
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 func aboutClocks(advice []string) []string {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the reports in testdata/conditions")

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // The damaged server, n2, is sent to a new directory only if the others are known to have its data.

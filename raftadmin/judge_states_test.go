@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // compared adds the result of a state comparison at entry 17 to every server's status. diverged

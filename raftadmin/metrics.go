@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -29,7 +29,7 @@ type memberMetric struct {
 	value func(*raft.Replication) (value float64, isKnown bool)
 }
 
-func metrics() []metric {
+func serverMetrics() []metric {
 	return slices.Concat([]metric{
 		{"raft_has_leader", "1 if this server is the leader or is in contact with one.", func(s *raft.Status) (float64, bool) {
 			return number(s.Leader.ID != "" && s.Role != raft.RoleStopped), true
@@ -184,7 +184,7 @@ func serveMetrics(w http.ResponseWriter, text string) {
 // 0 would be mistaken for a measurement.
 func metricsText(s *raft.Status, gauges private.Gauges) string {
 	var g metricWriter
-	for _, m := range metrics() {
+	for _, m := range serverMetrics() {
 		if value, isKnown := m.value(s); isKnown {
 			g.write(m.name, m.help, "", value)
 		}

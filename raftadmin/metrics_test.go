@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/metrics"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/telemetry/totals"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
 )
@@ -48,7 +48,7 @@ func TestMetrics(t *testing.T) {
 
 func TestPromtoolAcceptsTheMetrics(t *testing.T) {
 	need.Tools(t, "promtool")
-	counted := totalsText(totals.New(now, nil))
+	counted := totalsText(metrics.NewTotals(now, nil))
 	for _, text := range []string{metricsText(healthy(3)[1].status, private.Gauges{}), hostMetricsText(new(raftgroups.Status), groupSummary{})} {
 		check := exec.Command("promtool", "check", "metrics")
 		check.Stdin = strings.NewReader(text + counted)

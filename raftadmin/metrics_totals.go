@@ -3,11 +3,11 @@ package raftadmin
 import (
 	"strconv"
 
-	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/metrics"
 )
 
 // totalsText renders the counters and histograms of a node or a host. t is nil for a zero Raft.
-func totalsText(t *totals.Totals) string {
+func totalsText(t *metrics.Totals) string {
 	if t == nil {
 		return ""
 	}
@@ -25,17 +25,17 @@ func totalsText(t *totals.Totals) string {
 	return g.text.String()
 }
 
-func (g *metricWriter) writeCounter(name, help, labels string, c *totals.Counter) {
+func (g *metricWriter) writeCounter(name, help, labels string, c *metrics.Total) {
 	g.describe(name, "counter", help)
 	g.writeSample(name, labels, float64(c.Value()))
 }
 
-func (g *metricWriter) writeHistogram(name, help string, h *totals.Histogram) {
+func (g *metricWriter) writeHistogram(name, help string, h *metrics.Histogram) {
 	g.describe(name, "histogram", help)
 	var count uint64
 	for bound, upTo := range h.Buckets() {
 		le := "+Inf"
-		if bound != totals.Forever {
+		if bound != metrics.Forever {
 			le = strconv.FormatFloat(bound.Seconds(), 'f', -1, 64)
 		}
 		count = upTo

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftadmin/internal/terminal"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/transport/addressof"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftadmin/internal/terminal"
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
@@ -55,7 +55,7 @@ func (r *Report) addressOfLeaderIn(s raft.Status) raft.ServerAddress {
 	if known := r.Find(s.Leader.ID); known != nil && known.callAt != known.Address {
 		return known.callAt
 	}
-	return addressof.Leader(s)
+	return hostcall.AddressOfLeader(s)
 }
 
 // adviseForwarding returns the advice on a leader that other servers know, but that does not answer.

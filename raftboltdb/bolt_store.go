@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/boltfile"
 	"github.com/hashicorp/raft/internal/reserve"
-	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/logentry"
+	"github.com/hashicorp/raft/internal/msgpack"
 	"go.etcd.io/bbolt"
 )
 
@@ -99,7 +99,7 @@ func TestGolden(t *testing.T) {
 			}
 			for index, want := range rawEntries(t, s) {
 				got := rawEntries(t, again)[index]
-				if got = got[:len(got)-logentry.SumSize]; got != want {
+				if got = got[:len(got)-msgpack.SumSize]; got != want {
 					t.Errorf("entry %x: wrote\n%x, want\n%x", index, clip(got), clip(want))
 				}
 			}
@@ -205,7 +205,7 @@ func reference(t testing.TB, l *raft.Log, newTime bool) []byte {
 
 // appendEntry appends an entry as hashicorp/raft-boltdb writes it, without a checksum.
 func appendEntry(b []byte, l *raft.Log, newTime bool) []byte {
-	return (*logentry.Entry[raft.LogType])(l).Append(b, newTime)
+	return (*msgpack.LogEntry[raft.LogType])(l).Append(b, newTime)
 }
 
 // FuzzEncode checks that the encoding of an entry equals that of go-msgpack, byte for byte.
@@ -263,7 +263,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		// Retry without the trailing bytes, which go-msgpack ignores but decodeEntry takes for a
 		// checksum.
-		if errors.Is(err, logentry.ErrWrongSum) {
+		if errors.Is(err, msgpack.ErrWrongSum) {
 			got, err = decodeEntry(b[:read])
 		}
 		if err != nil || !same(got, want) {

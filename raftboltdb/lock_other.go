@@ -6,7 +6,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/hashicorp/raft/internal/storage/boltfile"
+	"github.com/hashicorp/raft/internal/boltfile"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )

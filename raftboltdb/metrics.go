@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/metrics"
 	"go.etcd.io/bbolt"
 )
 

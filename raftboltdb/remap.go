@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/boltfile"
+	"github.com/hashicorp/raft/internal/boltfile"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )

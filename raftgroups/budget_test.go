@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
@@ -188,10 +188,10 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 
 // peakUse samples the use of a host's memory budget until the returned function is called. That
 // function returns the highest value that each field of budget.Use has reached.
-func (c *cluster) peakUse(id string) func() budget.Use {
-	of, stop, result := private.BudgetOfCoordinator(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
+func (c *cluster) peakUse(id string) func() pacing.Use {
+	of, stop, result := private.BudgetOfCoordinator(c.hosts[id].coordinator), make(chan struct{}), make(chan pacing.Use)
 	go func() {
-		var peak budget.Use
+		var peak pacing.Use
 		// A read from the disk reserves a whole request for an instant. The odd interval keeps
 		// samples off those instants.
 		for ticks := time.Tick(10*time.Millisecond + time.Nanosecond); ; {
@@ -205,7 +205,7 @@ func (c *cluster) peakUse(id string) func() budget.Use {
 			}
 		}
 	}()
-	return func() budget.Use { close(stop); return <-result }
+	return func() pacing.Use { close(stop); return <-result }
 }
 
 func TestEntriesForASlowHostStayWithinTheBudget(t *testing.T) {
@@ -230,7 +230,7 @@ func TestEntriesForASlowHostStayWithinTheBudget(t *testing.T) {
 		if u := peak(); u.Cache > size/8+slack || u.Current > size/4+3*entry || u.CatchUp > size/8+slack || u.CatchUp == 0 {
 			t.Errorf("the leader has held %+v", u)
 		}
-		c.await("the whole budget", time.Minute, func() bool { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse() == budget.Use{} })
+		c.await("the whole budget", time.Minute, func() bool { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse() == pacing.Use{} })
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // flip finds text in the first segment of a host's log, and flips one bit of it.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/redact"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // haltingCounter is a counter FSM that returns raft.Halt for the command "halt".
@@ -52,7 +52,7 @@ func TestStatusKeepsAHalt(t *testing.T) {
 			})
 			_, index, err := c.hosts["a"].Node(group).Propose(c.Context(), []byte("halt"))
 			must(c, err)
-			want = append(want, Fault{group, fmt.Sprintf("the FSM has halted at entry %d: %s", index, redact.Notice)})
+			want = append(want, Fault{group, fmt.Sprintf("the FSM has halted at entry %d: %s", index, phrase.RedactionNotice)})
 		}
 		expect := func(when string, want []Fault) {
 			c.Helper()

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // maxRepeats is how many times the groups of a host may log the same message in one

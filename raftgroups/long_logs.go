@@ -6,9 +6,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
 )
 
 // This file limits the longer logs by which groups with a large state save snapshots (R47). All
@@ -37,7 +36,7 @@ func (k *spaceKeeper) limitLogs(hasSpace bool) {
 		load.replay += time.Duration(t.replay.Load())
 	}
 	load.closed = max(k.host.log.Entries(), load.entries) - load.entries
-	k.maxEntries.Store(load.maxEntries(cmp.Or(k.host.config.MemoryBudget, budget.DefaultBytes), hasSpace))
+	k.maxEntries.Store(load.maxEntries(cmp.Or(k.host.config.MemoryBudget, pacing.DefaultBytes), hasSpace))
 	k.maxReplay.Store(int64(load.maxReplay(runtime.GOMAXPROCS(0))))
 }
 
@@ -56,11 +55,11 @@ func (l logLoad) maxEntries(memory int, hasSpace bool) uint64 {
 
 // maxReplay returns a group's share of the time for a start, or 0 if the start is brief anyway.
 func (l logLoad) maxReplay(cores int) time.Duration {
-	all := bysize.BriefReplay * time.Duration(cores)
+	all := pacing.BriefReplay * time.Duration(cores)
 	if l.replay <= all {
 		return 0
 	}
-	return min(bysize.BriefReplay, all/time.Duration(l.groups))
+	return min(pacing.BriefReplay, all/time.Duration(l.groups))
 }
 
 func (t *tenant) MaxEntries() uint64 {

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 const (

@@ -14,8 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/lostfiles"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -120,7 +119,7 @@ func TestHostRaisesNoFalseAlarm(t *testing.T) {
 				h, checks := c.openOnDisk(dir, disk, alarms), 0
 				for i := range nameChecks() {
 					checks += c.checkNamesBeside(h, func() { c.churn(h, i) })
-					time.Sleep(lostfiles.Interval)
+					time.Sleep(layout.WatchInterval)
 				}
 				if _, err := os.Stat(filepath.Join(layout.SharedLog(dir), "0000000000000001.wal")); err == nil {
 					c.Error("the log has never removed a file")

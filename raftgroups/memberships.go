@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/internal/hostcall"
 )
 
 // Memberships asks other hosts which groups list this host's ID as a member. It returns a map from

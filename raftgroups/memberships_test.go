@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // A host with a new disk needs the address of only one other host to find and join all its groups.

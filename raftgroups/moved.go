@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // This file finds the groups that have moved away while this host was down. A node without a leader

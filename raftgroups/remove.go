@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/sharedlog"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/sharedlog"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/layout"
 )
 
 func TestDamagedSnapshotNamesItsRemedy(t *testing.T) {

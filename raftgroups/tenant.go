@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/node/again"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/storage/lostfiles"
-	"github.com/hashicorp/raft/internal/storage/sharedlog"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -47,7 +47,7 @@ type tenant struct {
 	// base is the ID of the snapshot after which the log continues; nil if there is none.
 	base atomic.Pointer[string]
 
-	newest lostfiles.Snapshot // whether that snapshot is missing or damaged
+	newest layout.Snapshot // whether that snapshot is missing or damaged
 
 	replay atomic.Int64 // how long the group would replay its log at a start
 
@@ -68,7 +68,7 @@ type tenant struct {
 	goal uint64
 
 	retryAt time.Time
-	turns   again.Backoff
+	turns   pacing.Backoff
 }
 
 // newTenant returns the tenant for a group's stores, and makes the group's node use the host's

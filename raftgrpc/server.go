@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/panics"
+	"github.com/hashicorp/raft/internal/handoff"
 	"github.com/hashicorp/raft/raftgrpc/internal/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -52,7 +52,7 @@ func relayPanics(handle grpc.StreamHandler) grpc.StreamHandler {
 
 type relayingStream struct {
 	grpc.ServerStream
-	panics panics.Relay
+	panics handoff.PanicRelay
 }
 
 func (s *relayingStream) RecvMsg(m any) (err error) {

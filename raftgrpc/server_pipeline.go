@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/writequeue"
+	"github.com/hashicorp/raft/internal/transport"
 	"github.com/hashicorp/raft/raftgrpc/internal/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -30,7 +30,7 @@ type receivedPipeline struct {
 	// closed when reading ends.
 	dispatched chan received
 
-	unanswered *writequeue.Unanswered
+	unanswered *transport.Unanswered
 	err        error  // why reading ended; set before dispatched is closed
 	from       string // the sender's ID; empty before the first request
 }
@@ -59,8 +59,8 @@ func (t *Transport) servePipeline(s grpc.ServerStream, receive func(*receivedPip
 	defer end()
 	p := &receivedPipeline{
 		t: t, stream: s, receive: receive, ctx: ctx, end: end, caller: caller,
-		dispatched: make(chan received, writequeue.MaxUnanswered),
-		unanswered: writequeue.NewUnanswered(),
+		dispatched: make(chan received, transport.MaxUnanswered),
+		unanswered: transport.NewUnanswered(),
 	}
 	t.workers.run(p.read) // ends at the latest when this handler returns
 	for {

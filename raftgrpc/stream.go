@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/hashicorp/raft/internal/durations"
+	"github.com/hashicorp/raft/internal/pacing"
 )
 
 // This file is the client side of streaming calls. A stream has no overall deadline; each send and
@@ -56,7 +56,7 @@ func (s *stream) within(timeout time.Duration, step func() error) error {
 // timeoutFor returns the timeout for a request: one call timeout for each pieceSize bytes, so that
 // a slow link is not mistaken for a dead one.
 func (t *Transport) timeoutFor(req proto.Message) time.Duration {
-	return durations.Times(t.timeout, int64(1+proto.Size(req)/pieceSize))
+	return pacing.Times(t.timeout, int64(1+proto.Size(req)/pieceSize))
 }
 
 // send sends a message within timeout. If the peer has already ended the call, send returns true,

@@ -12,14 +12,14 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/lmdbhook"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file opens a store for the commands inspect and recover of package raftadmin.
 
 func init() {
-	lmdbhook.Open = func(dir string, readOnly bool) (lmdbhook.Store, error) {
+	layout.OpenLMDB = func(dir string, readOnly bool) (layout.LMDBStore, error) {
 		if readOnly {
 			return openReadOnly(dir)
 		}

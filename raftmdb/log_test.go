@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/logentry"
+	"github.com/hashicorp/raft/internal/msgpack"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
@@ -32,7 +32,7 @@ func TestCommitIndex(t *testing.T) {
 }
 
 // stored returns an entry in the encoding that the database holds.
-func stored(l *raft.Log) []byte { return (*logentry.Entry[raft.LogType])(l).AppendStored(nil, false) }
+func stored(l *raft.Log) []byte { return (*msgpack.LogEntry[raft.LogType])(l).AppendStored(nil, false) }
 
 func putRaw(t testing.TB, store storetest.Store, key, val []byte) {
 	t.Helper()

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/lmdbhook"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/reserve"
 )
 
@@ -25,7 +25,7 @@ var (
 	ErrClosed = errors.New("raftmdb: the store is closed")
 
 	// ErrLocked is returned when the directory to open is in use.
-	ErrLocked = lmdbhook.ErrLocked
+	ErrLocked = layout.ErrLMDBLocked
 )
 
 // defaultMapSize is the initial size of the memory map, as in raft-mdb.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/settings"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file chooses a server's ID, and keeps it in the stable store.
@@ -36,7 +36,7 @@ func (c *Config) ensureID(conf *raft.Config, addr raft.ServerAddress) (err error
 	if conf.LocalID, err = c.chooseID(addr); err != nil {
 		return err
 	}
-	if err := settings.Check(*conf, addr); err != nil {
+	if err := layout.CheckSettings(*conf, addr); err != nil {
 		return err
 	}
 	if err := c.Store.Stable.Set(keyID, []byte(conf.LocalID)); err != nil {

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )

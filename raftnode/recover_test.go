@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/race"

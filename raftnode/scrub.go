@@ -10,11 +10,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/durations"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/lostfiles"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -83,13 +83,13 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	var causes []func() error // the first one that has an error is reported
 	if log := private.LogFilesOf(config.Store.Log); log != nil {
-		names := lostfiles.Start(log.CheckNames, n.Done(), logger)
+		names := layout.WatchLosses(log.CheckNames, n.Done(), logger)
 		n.closeWithNode(names)
 		causes = append(causes, names.Err)
 	}
 	if snapshots, ok := config.Store.Snapshots.(*raft.FileSnapshotStore); ok && private.SnapshotFilesOf(snapshots).Watch.Shared == nil {
-		newest := &lostfiles.Snapshot{Store: private.SnapshotFilesOf(snapshots), Logger: logger}
-		n.closeWithNode(lostfiles.Every(lostfiles.Interval, n.Done(), func(stopping <-chan struct{}) {
+		newest := &layout.Snapshot{Store: private.SnapshotFilesOf(snapshots), Logger: logger}
+		n.closeWithNode(layout.Every(layout.WatchInterval, n.Done(), func(stopping <-chan struct{}) {
 			if config.ScrubInterval >= 0 {
 				newest.Check(n.Status().SnapshotIndex, stopping)
 			}
@@ -99,7 +99,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	}
 	if s := newScrubber(n.Raft, config.Store, logger); s != nil && config.ScrubInterval >= 0 {
 		n.closeWithNode(s)
-		s.start(durations.OrUsual(logger, "ScrubInterval", cmp.Or(config.ScrubInterval, defaultScrubInterval), defaultScrubInterval))
+		s.start(pacing.OrUsual(logger, "ScrubInterval", cmp.Or(config.ScrubInterval, defaultScrubInterval), defaultScrubInterval))
 		causes = append(causes, s.knownDamage)
 	}
 	if len(causes) == 0 {
@@ -212,7 +212,7 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
 	err := s.verifySnapshot(newSource)
 	if isDamage(err) {
-		err = lostfiles.SnapshotError(err)
+		err = layout.SnapshotError(err)
 	} else {
 		err = cmp.Or(s.log.Verify(newSource(0)), err)
 	}
@@ -228,7 +228,7 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
 	case isDamage(err):
 		s.lastDamage.Store(&err)
-		lostfiles.LogDamage(s.logger, err)
+		layout.LogDamage(s.logger, err)
 	case err != nil:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
 	// The node's own reads of the log also store damage in lastDamage, from other goroutines.

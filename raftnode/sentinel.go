@@ -9,10 +9,9 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/lostfiles"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file keeps a server without peers in Join from founding a new cluster while its log is away,
@@ -41,7 +40,7 @@ func (n *Node) updateSentinelFile(dir string, usesDefaultLog bool) {
 		return
 	}
 	if err := writeSentinel(sentinel); err != nil {
-		n.closeWithNode(lostfiles.Every(lostfiles.Interval, nil, func(<-chan struct{}) {
+		n.closeWithNode(layout.Every(layout.WatchInterval, nil, func(<-chan struct{}) {
 			if err != nil {
 				err = writeSentinel(sentinel)
 			}

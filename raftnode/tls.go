@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/pemfile"
+	"github.com/hashicorp/raft/internal/attest"
 )
 
 // TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the
@@ -23,7 +23,7 @@ func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	var skipped atomic.Pointer[[]string]
 	skipped.Store(new([]string))
 	config := func() (*tls.Config, error) {
-		own, err := pemfile.Read(certificate)
+		own, err := attest.ReadPEM(certificate)
 		if err != nil {
 			return nil, err
 		}
@@ -31,7 +31,7 @@ func TLSFiles(certificate, authority string) *raft.TransportTLS {
 		if err != nil {
 			return nil, err
 		}
-		trusted, err := pemfile.Read(authority)
+		trusted, err := attest.ReadPEM(authority)
 		if err != nil {
 			return nil, err
 		}

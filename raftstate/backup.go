@@ -8,7 +8,7 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
 )
 
 // ReadState returns the state in a backup or a snapshot of the service, and needs no server. It

@@ -14,7 +14,7 @@ import (
 	"testing/iotest"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/durations"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/raftonce"
 )
 
@@ -80,8 +80,8 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 		return result, &rejection{text: fmt.Sprintf("raftstate: the key of CallOnce has %d bytes, and needs 1 to %d", len(key), maxKeySize)}
 	case keep <= 0:
 		return result, notProposedError{fmt.Errorf("raftstate: CallOnce cannot keep a key for %v: pass the time for which clients retry", keep)}
-	case durations.LacksUnit(keep) && !r.hasWarnedOfKeep.Swap(true):
-		durations.WarnOfUnit(r.fsm.logger, "the argument keep of CallOnce", keep, keep)
+	case pacing.LacksUnit(keep) && !r.hasWarnedOfKeep.Swap(true):
+		pacing.WarnOfUnit(r.fsm.logger, "the argument keep of CallOnce", keep, keep)
 	}
 	ctx, cancel := context.WithTimeout(ctx, longestCallOnce)
 	defer cancel()

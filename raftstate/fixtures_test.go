@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/halt"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -137,7 +137,7 @@ func panicOf(f func()) (value any) {
 
 // haltOf returns the cause of a response that halts the server, and otherwise nil.
 func haltOf(response any) error {
-	if h, ok := response.(*halt.Response); ok {
+	if h, ok := response.(*private.Halt); ok {
 		return h.Cause
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftboltdb"
 )
 

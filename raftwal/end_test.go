@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file tests the mark: a file that records where the log ends. Open uses the mark to detect

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // interrupted is a read-only file system that calls a hook before each directory listing, open and

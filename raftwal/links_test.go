@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 const linkedSegmentSize, linkedEntries = 4 << 10, 10

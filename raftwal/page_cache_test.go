@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // evictionSpy is a file system that records the files whose descriptors are requested, as an

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file reads entries.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // countedReads is a file system that counts the reads from its files.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file verifies the files of a store that is in use.

@@ -118,7 +118,7 @@ soak/upgrades:
 
 soak/explore:
 	$(MAKE) explore
-	$(call run_selected,-run 'TestModel$$' ./internal/storage/logbase -budget 3)
+	$(call run_selected,-run 'TestModel$$' ./internal/logbase -budget 3)
 
 soak/timing:
 	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))
@@ -128,7 +128,7 @@ soak/timing:
 
 soak/crashes:
 	CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Creation' . ./raftboltdb ./testing/nodes)
-	$(call run_selected,-run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES))
+	$(call run_selected,-run Crashes ./raftwal ./internal/sharedlog -crash.seeds $(SOAKSTATES))
 	$(call run_selected,-run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES))
 	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Damage' . -damages $(SOAKDAMAGES)))
 

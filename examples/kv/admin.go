@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/hashicorp/raft/internal/codec/handwritten"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 
 // readToken returns the token in a file.
 func readToken(path string) (string, error) {
-	b, err := handwritten.ReadFile(path)
+	b, err := phrase.ReadHandwritten(path)
 	if err != nil {
 		return "", err
 	}

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftadmin"
 )

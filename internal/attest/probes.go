@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
-	"github.com/hashicorp/raft/internal/telemetry/failurelog"
+	"github.com/hashicorp/raft/internal/logging"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file tests whether this server and its peers would accept each other's certificates on a new
@@ -33,7 +33,7 @@ type Probes struct {
 
 	mu      sync.Mutex
 	of      map[probed]*probe
-	refused failurelog.Shared
+	refused logging.SharedFailures
 }
 
 type probed struct{ id, addr string }

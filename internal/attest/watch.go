@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/metrics"
 )
 
 // This file keeps a server informed about its own certificate. Open connections keep working after

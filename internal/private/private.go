@@ -8,11 +8,10 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/hashicorp/raft/internal/node/budget"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/storage/snapdir"
-	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/pacing"
+	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -31,7 +30,7 @@ var (
 
 	// SnapshotBySize lets the node of a *raft.FileSnapshotStore schedule its snapshots by the rule.
 	// The store must have a watch that limits the log, and must not be in use yet.
-	SnapshotBySize func(snapshots any, rule bysize.Rule)
+	SnapshotBySize func(snapshots any, rule pacing.SnapshotRule)
 
 	// ShortenLog makes a *raft.Raft look at its [vfs.SharedDisk] again. The node deletes the log
 	// entries that it may no longer keep. The call returns once the node has received the request.
@@ -52,11 +51,11 @@ var (
 	GaugesOf func(node any) Gauges
 
 	// TotalsOf returns the totals of a *raft.Raft, or nil for a zero Raft.
-	TotalsOf func(node any) *totals.Totals
+	TotalsOf func(node any) *metrics.Totals
 
 	// CountInto makes the nodes of a *raft.Coordinator add to a host's totals. The Coordinator must
 	// have no node yet.
-	CountInto func(coordinator any, host *totals.Totals)
+	CountInto func(coordinator any, host *metrics.Totals)
 
 	// AwaitAnswers waits until a *raft.NetworkTransport or *raft.GroupTransport has sent the
 	// answers to the forwarded commands that have begun to arrive, until ctx is done, and for two
@@ -69,7 +68,7 @@ var (
 	StopAndAnswer func(ctx context.Context, node any, cause error)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
-	BudgetOfCoordinator func(coordinator any) *budget.Host
+	BudgetOfCoordinator func(coordinator any) *pacing.Budget
 )
 
 // Gauges holds what a node's metrics need besides its Status.
@@ -118,10 +117,10 @@ var (
 	OpenHost func(config any, disk vfs.FS) (any, error)
 
 	// BudgetOfHost returns the memory budget of a *raftgroups.Host.
-	BudgetOfHost func(host any) *budget.Host
+	BudgetOfHost func(host any) *pacing.Budget
 
 	// TotalsOfHost returns the totals of a *raftgroups.Host, for all groups that it has run.
-	TotalsOfHost func(host any) *totals.Totals
+	TotalsOfHost func(host any) *metrics.Totals
 
 	// CallerOf returns the hostcall.Caller of a *raftgroups.Host.
 	CallerOf func(host any) any

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/dial"
-	"github.com/hashicorp/raft/internal/protocol/clusterid"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/stablekeys"
 	"github.com/hashicorp/raft/internal/transport"
 )
 

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"os"
 	"time"
-
-	"github.com/hashicorp/raft/internal/transport/frames"
 )
 
 // This file dials the connections that groups share. Such a dial may take longer than the
@@ -64,7 +62,7 @@ func (l *groupLink) failWaiting() (goesOn bool) {
 	for _, c := range l.calls {
 		c.finish(errStillDialing)
 	}
-	l.queue = frames.NewQueue()
+	l.queue = newFrameQueue()
 	return true
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/phrase"
 )
 
 // This file has the part of the TLS handshake that uses a secret. A client offers all its secrets,

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/halt"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/raftstate"
 	"github.com/hashicorp/raft/raftstate/internal/inside"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -140,7 +140,7 @@ func (f watchedFSM) Apply(l *raft.Log) any {
 
 // checkResponse returns an error if the response to an entry would halt a server.
 func checkResponse(entry []byte, response any) error {
-	if h, ok := response.(*halt.Response); ok {
+	if h, ok := response.(*private.Halt); ok {
 		return fmt.Errorf("the entry %s halts the server: %w", entry, h.Cause)
 	}
 	return nil

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -165,7 +165,7 @@ func (s *server) openDefaultStores() error {
 		return err
 	}
 	private.WatchSpace(snapshots, vfs.SpaceWatch{LimitsLog: true, Measure: s.files.Space})
-	private.SnapshotBySize(snapshots, bysize.Rule{Threshold: shortCount, Trailing: shortCount, ShortLog: 64 << 20})
+	private.SnapshotBySize(snapshots, pacing.SnapshotRule{Threshold: shortCount, Trailing: shortCount, ShortLog: 64 << 20})
 	log, err := private.OpenLog(s.files, s.logDir())
 	if err != nil {
 		return err

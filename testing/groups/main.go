@@ -32,7 +32,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/pacing"
 )
 
 // options are the settings of a run.
@@ -63,7 +63,7 @@ func main() {
 	flag.IntVar(&o.Groups, "groups", 1000, "number of groups")
 	flag.DurationVar(&o.Time, "time", 15*time.Second, "duration of idle, write, starve and faults")
 	flag.DurationVar(&o.Silence, "silence", 3*time.Second, "raftgroups.Config.Silence")
-	flag.IntVar(&o.Budget, "budget", budget.DefaultBytes, "raftgroups.Config.MemoryBudget")
+	flag.IntVar(&o.Budget, "budget", pacing.DefaultBytes, "raftgroups.Config.MemoryBudget")
 	flag.BoolVar(&o.Separate, "separate", false, "give each group a raftwal of its own instead of the shared log")
 	flag.StringVar(&o.Profile, "profile", "", "`prefix` of the files for CPU and heap profiles of the first process in idle and write")
 	flag.Parse()

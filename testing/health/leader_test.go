@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )

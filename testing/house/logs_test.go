@@ -152,7 +152,7 @@ func TestDocumentedLogLines(t *testing.T) {
 	race.Skip(t)
 	enterRepository(t)
 	var lines []logLine
-	for _, dir := range []string{".", "internal/storage/snapdir", "internal/transport"} {
+	for _, dir := range []string{".", "internal/snapdir", "internal/transport"} {
 		files, _, info := typeCheck(t, token.NewFileSet(), dir)
 		lines = append(lines, logLines(files, info)...)
 	}

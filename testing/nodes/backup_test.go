@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing/iotest"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/halt"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -389,7 +389,7 @@ func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 
 // refuseHalt fails the check if the FSM has returned a raft.Halt for any of the log entries.
 func (m *fsmProbe) refuseHalt(log []*raft.Log, results ...any) {
-	if h, i := halt.Find(results); h != nil {
+	if h, i := private.FindHalt(results); h != nil {
 		m.fatalf("the FSM halts at the command %s: %v\nThat would stop every server. For a command that all servers reject alike, return an ordinary response.",
 			shorten(log[min(i, len(log)-1)].Data), h.Cause)
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/batches"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
@@ -293,7 +293,7 @@ func (s *stableProbe) batch() raft.BatchStableStore {
 // setsAll returns store as a BatchStableStore, and whether a server would use its SetAll.
 func setsAll(store raft.StableStore) (raft.BatchStableStore, bool) {
 	b, ok := store.(raft.BatchStableStore)
-	return b, ok && batches.Usable(store)
+	return b, ok && stablekeys.CanSetAll(store)
 }
 
 func (s *stableProbe) set(key string, value []byte) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/halt"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -246,7 +246,7 @@ func (f *simFSM) Apply(e *raft.Log) (response any) {
 
 // noteHalt remembers whether a response of the user's FSM is a Halt.
 func (f *simFSM) noteHalt(responses ...any) {
-	if h, _ := halt.Find(responses); h != nil {
+	if h, _ := private.FindHalt(responses); h != nil {
 		f.isHalted = true
 		f.counts.add(&f.counts.n.Halts)
 	}

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/reserve"
-	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"

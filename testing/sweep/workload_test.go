@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file has the workload, and says what must hold after a fault. Of three servers, only the

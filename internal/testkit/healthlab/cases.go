@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/redact"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -191,7 +191,7 @@ func fsmCases() []Case {
 			},
 		},
 		{
-			Condition: health.NoState, Advice: redact.Notice,
+			Condition: health.NoState, Advice: phrase.RedactionNotice,
 			Cause: func(l *Lab, s *Server) {
 				l.leaveBehind(s)
 				s.failsRestores.Store(true)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftnode"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/stablekeys"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
 )

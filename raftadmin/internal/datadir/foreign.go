@@ -13,9 +13,9 @@ import (
 
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/hashicorp/raft/internal/storage/hashiwal"
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftadmin/internal/salvage"
 )
 
 // This file distinguishes lost or damaged files from files that a service keeps in its own format.
@@ -29,7 +29,7 @@ var errUnknownLog = errors.New("no log was found in a format that raftctl knows"
 
 // isUnknownLog reports whether err means that raftctl can't tell whether the log is intact.
 func isUnknownLog(err error) bool {
-	return errors.Is(err, errUnknownLog) || errors.Is(err, hashiwal.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
+	return errors.Is(err, errUnknownLog) || errors.Is(err, salvage.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
 }
 
 // explainMissingLog returns the error for a directory that has snapshots but no log. The error

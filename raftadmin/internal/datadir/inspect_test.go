@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // confirm inspects a directory repeatedly, and reports damage only once two successive inspections

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )

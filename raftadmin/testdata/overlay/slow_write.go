@@ -3,7 +3,7 @@ package main
 import (
 	"time"
 
-	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // The raftctl that the tests install judges disks by the same limit as their servers, which

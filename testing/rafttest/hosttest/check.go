@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -153,7 +153,7 @@ func (m *machine) checkResources() error {
 	// batch.
 	const garbage = 16 * hostSegment
 	p := m.running()
-	if held := private.BudgetOfHost(p.Host).InUse(); held != (budget.Use{}) {
+	if held := private.BudgetOfHost(p.Host).InUse(); held != (pacing.Use{}) {
 		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)
 	}
 	if d := p.Status().Disk; d.LogBytes > 2*d.LiveBytes+garbage {

@@ -9,11 +9,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft/internal/storage/layout"
-	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/archive"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
-	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
 )

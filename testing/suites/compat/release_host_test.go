@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/sharedlog"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/testkit/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftgroups"

@@ -3,8 +3,8 @@
 package main
 
 import (
+	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/protocol/bysize"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -12,7 +12,7 @@ import (
 // that a history reaches within seconds.
 func (s *service) snapshotBySize() {
 	private.WatchSpace(s.snaps, vfs.SpaceWatch{Measure: s.measureDisk, LimitsLog: true})
-	private.SnapshotBySize(s.snaps, bysize.Rule{Threshold: s.conf.SnapshotThreshold, Trailing: s.conf.TrailingLogs, ShortLog: 4 << 10})
+	private.SnapshotBySize(s.snaps, pacing.SnapshotRule{Threshold: s.conf.SnapshotThreshold, Trailing: s.conf.TrailingLogs, ShortLog: 4 << 10})
 }
 
 // measureDisk reports a disk on which a snapshot must leave 2 MiB. The fault "lowdisk" makes the

@@ -1,7 +1,0 @@
-//go:build !amd64
-
-package crc64
-
-const canFold = false
-
-func fold(crc uint64, p []byte) (uint64, []byte) { return crc, p }

@@ -1,8 +1,0 @@
-//go:build !unix
-
-package nowait
-
-// isNonBlocking returns false, because a write to a socket may block on this system.
-func isNonBlocking(uintptr) bool { return false }
-
-func writeSome(uintptr, []byte) int { return 0 }
