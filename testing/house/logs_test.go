@@ -47,7 +47,7 @@ func loggingPackages(t *testing.T) (dirs []string) {
 //
 //   - Each value is a string, a plain number or an error. A struct would become an object, an enum a
 //     number, and a duration nanoseconds.
-//   - No key occurs twice, or is one that package failurelog adds to the line.
+//   - No key occurs twice, or is one that logging.Failures adds to the line.
 //   - No key is one of slog's own, unless it passes through SlogLogger, which renames it.
 func TestLogValuesAndKeys(t *testing.T) {
 	race.Skip(t)
@@ -118,7 +118,7 @@ func isFormatting(name string, signature *types.Signature) bool {
 	return strings.HasPrefix(name, "fmt.") || name == "append" || params.Len() > 1 && params.At(params.Len()-2).Name() == "format"
 }
 
-// isLogging reports whether a call logs through a logger or a failurelog.Log. Calls that only pass
+// isLogging reports whether a call logs through a logger or a logging.Failures. Calls that only pass
 // on an argument list do not count.
 func isLogging(call *ast.CallExpr, info *types.Info) bool {
 	signature, ok := info.TypeOf(call.Fun).(*types.Signature)
