@@ -22,9 +22,10 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file is the main loop's side of the state machine: it gives the FSM runner the tasks that
-// fsmWork chooses, and handles their results. Ordinarily a task applies a range of committed
-// entries; others take or restore a snapshot. The runner itself is in fsm.go.
+// This file drives the state machine. The main loop gives the FSM runner the tasks that fsmWork
+// chooses, and handles their results. Ordinarily a task applies a range of committed entries;
+// others take or restore a snapshot. The runner, in the second half of the file, does them on its
+// own goroutine.
 
 // applyRange is the task of applying the entries lo to hi, inclusive. If entries is empty, the
 // runner reads them from the log store.
@@ -684,8 +685,7 @@ func (w *fsmWork) restoresPast(id entryID) bool {
 	return !givesWay
 }
 
-// This part defines the interfaces of a state machine, and runs it on its own goroutine.
-// apply.go is the main loop's side.
+// --- The runner
 
 // noFSM stands for a nil FSM, with which a service can elect a leader. It takes no empty snapshot,
 // because that could replace a state that other servers have.
@@ -694,8 +694,6 @@ type noFSM struct{}
 func (noFSM) Apply(*Log) any                 { return Halt(errNoFSM) }
 func (noFSM) Snapshot() (FSMSnapshot, error) { return nil, errNoFSM }
 func (noFSM) Restore(io.ReadCloser) error    { return errNoFSM }
-
-// --- The runner
 
 // fsmRunner makes all calls to the FSM, from one goroutine at a time. It tracks the index and term
 // of the last applied entry, and counts entries that the FSM never sees, such as no-ops, as
@@ -1082,7 +1080,7 @@ func (f *fsmRunner) restore(t *restoreJob) error {
 	}
 	logger := f.logger
 	if t.again {
-		// The main loop logs repeated failures, see package failurelog.
+		// The main loop logs repeated failures, see logging.Failures.
 		logger = hclog.NewNullLogger()
 	}
 	// Abort the restore at shutdown: the service may then close the database that the FSM writes

@@ -430,7 +430,9 @@ func (d *deleter) has(index uint64) bool {
 	return err == nil
 }
 
-// This part keeps a running node's record of snapshots: the one that its log continues, and the
+// --- The log's base
+
+// This section keeps a running node's record of snapshots: the one that its log continues, and the
 // strays, which are stored but not restored. Package logbase has the terms and the invariants.
 
 // logBase owns that record, and queues it for the StableStore after each change.

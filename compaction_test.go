@@ -29,8 +29,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file tests when a server takes a snapshot: by the size of its log, by the space on its disk,
-// and after a failure.
+// This file tests when a server takes a snapshot and compacts its log: by the log's size, after a
+// failure, and on a disk that fills up.
 
 // The servers of these tests have a state of 16 MiB, and entries of 16 KiB.
 const (
@@ -1052,9 +1052,6 @@ func TestSnapshotOfAServerThatIsRestartedOften(t *testing.T) {
 		t.Errorf("%d snapshots, and a log of %d entries", n1.disk.made, n)
 	}
 }
-
-// The following functions are exported for stored_crash_test.go, which is outside the
-// package.
 
 func TestCompactionRules(t *testing.T) {
 	checkRules(t, func(*stepInputs) phrases {

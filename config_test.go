@@ -16,6 +16,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
+// This file tests the settings and the configuration of members.
+
 func TestConfigGolden(t *testing.T) {
 	var g struct {
 		DefaultConfig map[string]any

@@ -15,8 +15,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// This file tests elections: campaigns and votes, the election timer, and leadership transfers,
-// both those that a caller asks for and automatic ones.
+// This file tests elections: campaigns and votes, fast failover and the election timer.
 
 // A vote counts only for the campaign that requested it, not for a later one.
 func TestVoteOfAnEarlierCampaign(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 )
 
+// This file defines futures, the results of the calls that do not block.
+
 // Future is the result of an asynchronous operation. Its methods are safe for concurrent use.
 type Future interface {
 	// Error blocks until the operation is complete and returns its error. Call a future's other

@@ -14,13 +14,15 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
+// This file has the guards for a server that was bootstrapped alone: one keeps a member from
+// leading alone, and one lets clusters of one merge.
+//
 // Suppose that A and B are bootstrapped with the voters A, B and C, but C by mistake with only
 // itself. All three logs begin with an entry of index 1 and term 1, so they seem to match, and C
 // follows the leader A without ever getting A's configuration. As soon as C misses A's heartbeats,
 // it elects itself, and commits writes that A and B never see.
 //
-// This file keeps such a member of a larger cluster from leading. Servers that really were clusters
-// of their own may join each other (guard_sole_voter.go).
+// The first guard keeps such a member of a larger cluster from leading.
 //
 // A sole voter needs nobody's vote, so nobody can tell it that its configuration is wrong. The
 // configuration is wrong on a member that was bootstrapped alone by mistake, or recovered alone,
@@ -408,7 +410,9 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
-// This part lets servers that were clusters of one join each other without losing a write.
+// --- Merging clusters of one
+
+// This section lets servers that were clusters of one join each other without losing a write.
 //
 // Suppose that A and B were each bootstrapped as a cluster of one. A bootstrap uses term 1, so each
 // leads term 2. B commits the write x at index 3. Then A adds B, with a configuration entry that

@@ -16,6 +16,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file tests the guards.
+
 // A bound server that has a leader lets no outsider without a cluster ID raise its term (rule 8).
 func TestBoundServerRefusesOutsiderWithoutID(t *testing.T) {
 	member, outsider := serverRef{"n1", "a:1"}, serverRef{"n1", "b:1"}
@@ -50,7 +52,7 @@ func TestMemberThatOffersTheIDIsRecognized(t *testing.T) {
 	}
 }
 
-// This part tests how a server gives up a state that its cluster has abandoned (R39).
+// --- Forks (R39)
 
 // pickyJournal refuses all snapshots while isRefusing is set.
 type pickyJournal struct {
@@ -362,7 +364,7 @@ func TestVoterCountsAsEmptyUntilItHasAnEntryOfItsLeader(t *testing.T) {
 	}
 }
 
-// This part tests how clusters of one server merge (R24).
+// --- Merging clusters of one (R24)
 
 // Two servers are each bootstrapped as a single-server cluster. The clusters merge when one server
 // adds the other, or when each adds the other. They do not merge if data would be lost.

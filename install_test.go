@@ -22,7 +22,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file tests how a follower judges, receives and installs a leader's snapshot.
+// This file tests how a leader sends its snapshot, and how a follower judges, receives and installs
+// it.
 
 // A follower accepts a leader's snapshot only if the snapshot's last entry is not already on the
 // follower's disk (R11).
@@ -329,8 +330,7 @@ func TestRefusedSnapshotIsNotRetriedOverNewerEntries(t *testing.T) {
 	}
 }
 
-// This part tests how snapshots are opened, sent and given to the FSM, how a failed transfer is
-// retried, and how a node finds the snapshot that its log continues.
+// --- The leader's side
 
 // With TrailingLogs 0, taking a snapshot empties the log. The node records on disk that the log was
 // emptied on purpose, so that it does not report the log as lost after a restart.

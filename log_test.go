@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// This file tests the log: its entries and the stores and caches that hold them, the commit index,
-// and the node's view of the log in memory.
+// This file tests the log: its entries, the stores and caches that hold them, and the node's view
+// of the log in memory.
 
 // rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some
 // do not. Each of the two kinds also appears wrapped in a LogCache.

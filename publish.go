@@ -549,7 +549,9 @@ func (r *Raft) WatchLeader(ctx context.Context) <-chan LeaderInfo {
 // leaderWatch broadcasts leader changes to the channels of WatchLeader.
 type leaderWatch = handoff.Watch[LeaderInfo]
 
-// This part runs a service's job while this server leads, and gives the job its fencing token.
+// --- A leader's job
+
+// This section runs a service's job while this server leads, and gives the job its fencing token.
 
 // RunAsLeader calls job in each leadership of this server, including the present one, once the FSM
 // has applied all earlier entries. It proposes no command. It blocks until ctx is done or the server

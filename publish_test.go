@@ -604,7 +604,7 @@ func TestNotifierStop(t *testing.T) {
 	})
 }
 
-// A filter that never returns delays stop by at most notify.StopTimeout.
+// A filter that never returns delays stop by at most handoff.StopTimeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		leave := make(chan struct{})

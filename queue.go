@@ -12,16 +12,11 @@ import (
 	"github.com/hashicorp/raft/internal/pacing"
 )
 
-// This file is the first stage of a write, from the call of Apply to an entry in the leader's log.
-// Callers put their proposals into a proposalQueue, from any goroutine. At the end of a step,
-// takeProposals takes a batch from it, and appendLocal gives the entries their indexes. The leader
-// leaves proposals in the queue while it gathers a larger batch, can't commit, or has too large a
-// backlog of entries that the FSM has not applied. Once the queue is full, callers block.
-
-// --- The queue
+// This file is the queue of proposals. Callers put their proposals into it from any goroutine, and
+// the main loop takes them in batches. Once the queue is full, callers block.
 
 // proposalQueue holds proposals until the main loop takes them. Its size is bounded in bytes, and
-// on a leader with a slow FSM also in proposals (package overload). While the queue is full,
+// on a leader with a slow FSM also in proposals (pacing.Overload). While the queue is full,
 // callers block until there is space or their timeout expires. They are admitted in arrival order,
 // so none starves under load. The main loop is woken only when enough proposals have accumulated.
 // It takes them all together, which avoids a channel operation for each proposal.

@@ -23,8 +23,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// This file tests the ways in which an operator replaces a cluster's members or state:
-// RecoverCluster with its files of peers, and Raft.Restore with its rollbacks and syncs.
+// This file tests the calls on a stopped server: RecoverCluster with its files of peers,
+// BootstrapCluster and GetConfiguration.
 
 func TestPeersJSONGolden(t *testing.T) {
 	var cases []struct {

@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
+// This file tests the pure decisions of the protocol, by tables.
+
 // naiveQuorum computes quorumValue by its definition: the greatest value that more than half of the
 // voters have reached.
 func naiveQuorum(values []uint64) (best uint64) {

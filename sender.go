@@ -699,7 +699,9 @@ func (s *shared) checkAppendAnswer(asked Server, resp *AppendEntriesResponse) er
 
 var errNoTerm = errors.New("the AppendEntries response has no term")
 
-// This part sends a leader's heartbeats, and handles their responses. They travel apart from the
+// --- Heartbeats
+
+// This section sends a leader's heartbeats, and handles their responses. They travel apart from the
 // entries, so that they never wait behind a slow disk.
 //
 // The follower's answer to a heartbeat is here too. A follower answers routine heartbeats directly

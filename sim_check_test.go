@@ -10,6 +10,8 @@ import (
 	"syscall"
 )
 
+// This file has the checks that see each step of a simulated cluster.
+
 // checker verifies a simulated cluster against the properties in Figure 3 of the Raft paper and the
 // rules in docs/internals/safety-rules.md. It records every entry that was ever stored or sent, and
 // examines only the changes of each step.
@@ -678,10 +680,11 @@ func (c *checker) read(server ServerID, index, since, applied uint64) {
 	}
 }
 
-// This part checks each of Raft's rules at the step where it applies. The checker in
-// sim_check_test.go waits for harm, which a broken rule does only in rare histories. The auditor
-// instead compares what a node concludes with the messages that the world has carried. It draws no
-// random numbers.
+// --- The auditor
+
+// This section checks each of Raft's rules at the step where it applies. The checker waits for
+// harm, which a broken rule does only in rare histories. The auditor instead compares what a node
+// concludes with the messages that the world has carried. It draws no random numbers.
 
 // auditor remembers what the servers have told each other.
 type auditor struct {
@@ -1041,10 +1044,12 @@ func (s *sim) checkPromises(r *node) {
 	}
 }
 
-// This part rehearses recoveries. A server that changes its snapshot writes to three stores, and a
-// crash between two of those writes may be followed by an operator's RecoverCluster. So before each
-// such write, the simulator recovers a copy of the disk and starts a node from it. The cluster does
-// not notice, and no random number is drawn.
+// --- Recoveries
+
+// This section rehearses recoveries. A server that changes its snapshot writes to three stores, and
+// a crash between two of those writes may be followed by an operator's RecoverCluster. So before
+// each such write, the simulator recovers a copy of the disk and starts a node from it. The cluster
+// does not notice, and no random number is drawn.
 
 // rehearsal is one recovery of a copy of a server's disk.
 type rehearsal struct {

@@ -19,9 +19,8 @@ import (
 
 // This file aims the simulator's faults. A fault at a random time rarely falls into the few
 // milliseconds after a vote, an election or a truncation, in which Raft's rules matter. So half of
-// the seeds also watch for such moments, and follow some of them with a fault from
-// sim_faults_test.go. Each seed has its own choice of both, because a cluster that gets every fault
-// at every moment makes no progress.
+// the seeds also watch for such moments, and follow some of them with a fault. Each seed has its
+// own choice of both, because a cluster that gets every fault at every moment makes no progress.
 
 // A moment is a change of a server's state that a fault can follow.
 type moment int
@@ -275,8 +274,8 @@ func (a *aimer) drawStrikes() {
 	}
 }
 
-// This part has the faults that sim_faults_test.go aims at a server. Most are brief, and many let the
-// other servers elect a leader at once, while the messages of the old term are still under way.
+// This section has the faults that are aimed at a server. Most are brief, and many let the other
+// servers elect a leader at once, while the messages of the old term are still under way.
 
 // briefly returns a duration that is often shorter than an election timeout.
 func (a *aimer) briefly() time.Duration { return a.while() >> (2 * a.rng.IntN(4)) }
@@ -513,10 +512,12 @@ func (a *aimer) jump(sv *simServer, d time.Duration) {
 	sv.node.pumpTimer()
 }
 
-// This part gives the simulator episodes: histories that brief random faults do not produce, or
+// --- Episodes
+
+// This section gives the simulator episodes: histories that brief random faults do not produce, or
 // beside which Raft would promise nothing. An episode begins once the cluster has settled, and
 // draws its details from the seed. The checker sees each step, and the cluster must settle again.
-// The file also adds Raft.Restore and groups with a Coordinator to the simulator.
+// It also adds Raft.Restore and groups with a Coordinator to the simulator.
 //
 // Groups, and clusters with the model of hashicorp/raft, play no episodes. An episode leaves out
 // what the manual lists as a limit or a way to lose a write, such as the votes of a new disk, a
@@ -1498,8 +1499,10 @@ func TestSimGroups(t *testing.T) {
 	}
 }
 
-// This part has the simulator's episode in which an FSM goes back to the log's base while its server
-// is still writing a newer snapshot.
+// --- Rollbacks
+
+// This section has the simulator's episode in which an FSM goes back to the log's base while its
+// server is still writing a newer snapshot.
 
 // refuseDuringSnapshot has a server's FSM refuse a snapshot while the server writes one of its own.
 // That one ends at a random moment of the rollback or of the replay, and a crash may follow.

@@ -8,6 +8,8 @@ import (
 	"time"
 )
 
+// This file lets a model of hashicorp/raft take part in a simulated cluster.
+
 // legacyPeer models a server of hashicorp/raft v1.8.0, as far as other servers can observe it. The
 // model shares no code with this library's core, and behaves differently in these ways:
 //

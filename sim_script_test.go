@@ -15,6 +15,8 @@ import (
 	"time"
 )
 
+// This file plays the scripts of testdata/scripts.
+
 var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testdata/scripts")
 
 // TestScripts runs the scenarios in testdata/scripts. A scenario is a list of commands. A line of

@@ -23,7 +23,7 @@ import (
 // This file takes the snapshots of this server's FSM. snapshotSchedule decides when one is due, and
 // snapshotTaker has it stored.
 //
-// A bysize.Rule decides when the log calls for a snapshot, and how much of it compaction keeps.
+// A pacing.SnapshotRule decides when the log calls for a snapshot, and how much of it compaction keeps.
 // Bytes decide on a host of groups, and with raftnode where its default log shares the measured
 // disk, but only while SnapshotThreshold and TrailingLogs have their defaults.
 //

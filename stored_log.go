@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/pacing"
 )
 
+// This file is the node's view of its log, and reads that view from a LogStore at a start.
+//
 // R10: There is no gap between the snapshot and the log. A stored entry at or below the snapshot's
 // index is never sent, applied or counted unless it has been verified against the snapshot.
 

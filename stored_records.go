@@ -14,8 +14,9 @@ import (
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
-// This file has the StableStore, and the hard state (term and vote) and the lease promise that a
-// node keeps there. The keys and their encodings are in internal/stablekeys.
+// This file has what a node keeps in its StableStore: the hard state (term and vote), the lease
+// promise, the record of snapshots, and what the guards remember. The keys and their encodings are
+// in internal/stablekeys.
 
 // batchesOf returns the interface for writing several values to s atomically, and whether s has one
 // that is safe to use.
@@ -107,6 +108,8 @@ func loadPromise(s StableStore) (time.Duration, error) {
 	}
 	return time.Duration(d), nil
 }
+
+// --- The record of snapshots
 
 // Suppose that the leader A sends B a snapshot, and B stores it but crashes before its FSM has
 // restored it. B's FSM keeps its state on disk, so a start does not normally restore a snapshot. B
@@ -613,7 +616,9 @@ func readVersions(s StableStore, conf *Config) (minimum, required uint64, err er
 	return minimum, binary.BigEndian.Uint64(value[8:]), nil
 }
 
-// This part remembers when each member's new disk was admitted, so that its old disk does not pass
+// --- Admissions
+
+// A server remembers when each member's new disk was admitted, so that its old disk does not pass
 // for the member at another address (R33). The configurations can't show that for long: the member
 // keeps its address, and a snapshot has only the latest of them.
 

@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
-// This file tests snapshots that the FSM refuses or has not restored yet, in a
-// running node and at its next start.
+// This file tests the records in the StableStore: that of snapshots which the FSM refuses or has
+// not restored yet, and the hard state.
 
 // durableFSM keeps its state across crashes, as Config.NoSnapshotRestoreOnStart requires. It
 // applies no entry twice, and a refused snapshot leaves it unchanged.
@@ -750,8 +750,7 @@ func TestRecordKeepsAdmissionsAndJobsInAnyOrder(t *testing.T) {
 	}
 }
 
-// This part tests the main loop's side of storage: the stable store, compaction, outages of a
-// store, and disks that run out of space.
+// --- The hard state
 
 // plainStable is a StableStore without SetAll that fails after a given number of writes.
 type plainStable struct {
@@ -1276,4 +1275,21 @@ func TestOutageAtStartHidesNoKey(t *testing.T) {
 			}
 		}
 	}
+}
+
+// These functions are exported for stored_crash_test.go, which is outside the package.
+
+// SaveHardState stores a term and vote as a node does when they change.
+func SaveHardState(s StableStore, term uint64, vote ServerID) error {
+	h := hardState{term: term}
+	if vote != "" {
+		h.vote = serverRef{vote, "addr-" + ServerAddress(vote)}
+	}
+	return saveHardState(s, h)
+}
+
+// LoadHardState loads the term and vote as a starting node does, and returns them as text.
+func LoadHardState(s StableStore) (string, error) {
+	h, err := loadHardState(s)
+	return stateText(h), err
 }

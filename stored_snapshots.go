@@ -275,8 +275,9 @@ func (s *baseSearch) straysIn(record logbase.Record) (ids []string) {
 	return ids
 }
 
-// This part defines the interfaces of snapshots, and finds, opens and restores the snapshots that a
-// store has.
+// --- Opening snapshots
+
+// This section finds, opens and restores the snapshots that a store has.
 //
 // Ordinarily an ID finds a snapshot again, but a custom store may merge its snapshots in the
 // background. List and Open may fail meanwhile, and the result may have a new ID.
@@ -490,7 +491,9 @@ func (s startupSnapshotStore) Open(snapshot string) (meta *SnapshotMeta, state i
 	return meta, state, err
 }
 
-// This part puts into words why a stopped server can't go on from its snapshots.
+// --- Refusals
+
+// This section puts into words why a stopped server can't go on from its snapshots.
 
 var (
 	// errNoUsableSnapshot reports that the store has snapshots but none can be used. Continuing
@@ -683,7 +686,9 @@ func (s *watchedSnapshots) describeDamage(id string) string {
 	return "snapshot " + id + " does not open"
 }
 
-// This part reconciles a state machine on disk with the log and the snapshots at startup.
+// --- A state machine on disk
+
+// This section reconciles a state machine on disk with the log and the snapshots at startup.
 //
 // R27: A DurableFSM reports the index and term of the last entry that it has on disk, both from one
 // atomic state. If the log or the newest snapshot has exactly that entry, startup restores no
@@ -840,6 +845,8 @@ func (e *lostEntries) Error() string {
 // covers reports whether the FSM, being ahead of the log, already includes the snapshot that ends
 // at snap.
 func (e *lostEntries) covers(snap entryID) bool { return e != nil && snap.index <= e.held.index }
+
+// --- Unfinished snapshots
 
 // Suppose that A takes a snapshot, and its FSM's Persist fails after writing half of the state to
 // the sink, the store's writer for a new snapshot. Persist often begins with "defer sink.Close()",

@@ -240,7 +240,7 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 // R41: A server counts as diverged if its digest differs from that of a majority of all voters.
 // It does so until a later digest agrees with such a majority. A server accepts only a verdict
 // about its latest digest. A diverged server does not spread its state. It leads only if no better
-// server can (R25), and gives its callers no answer from its FSM (with_comparisons.go). It sends no
+// server can (R25), and gives its callers no answer from its FSM. It sends no
 // snapshot as long as a voter from that majority responds. Nothing is repaired, because the majority
 // may be the side that is wrong.
 //
@@ -618,8 +618,10 @@ func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	})) > 0
 }
 
-// This part keeps a diverged server from answering from its FSM (R41). A call is checked before it
-// begins, so that a refused command has no effect, and again before it answers.
+// --- A diverged server
+
+// This section keeps a diverged server from answering from its FSM (R41). A call is checked before
+// it begins, so that a refused command has no effect, and again before it answers.
 //
 // The server still votes and takes part in comparisons. As a leader it serves forwarded calls,
 // whose answers come from the sender's FSM. A verdict that marks a server clears a majority, so a

@@ -27,7 +27,7 @@ import (
 // ForwardRequest that arrives. ask.go has the messages.
 //
 // The follower's main loop sends all waiting commands as one batch, and the next batch after the
-// response, or a little later if it gathers its callers (pace.Follower). Without a response it resends the
+// response, or a little later if it gathers its callers (pacing.Follower). Without a response it resends the
 // batch under the same number. After a change of leader, new batches go to the new leader. The old
 // one has one ElectionTimeout to report the outcome of its batch, unless it refuses connections.
 // Reads are batched in the same way, and are simply retried with the next leader. A distant leader

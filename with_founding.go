@@ -17,7 +17,7 @@ import (
 )
 
 // This file implements JoinCluster: servers that know only a common list of addresses found a
-// cluster, and a server without a log joins an existing one. Package founding makes the decisions.
+// cluster, and a server without a log joins an existing one. Package clusterid makes the decisions.
 //
 // R31: A server that is started with JoinCluster and has no log takes part in nothing. It rejects
 // votes, entries and snapshots and keeps its term, whatever its ID, because it may be a former

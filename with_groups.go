@@ -27,14 +27,14 @@ import (
 
 // This file is the Coordinator, through which the groups of a process share their work. It keeps
 // their memory budget, paces their elections, spreads their leaders and allows for pauses. It also
-// batches their heartbeats (with_groups.go).
+// batches their heartbeats.
 //
 // R37: A follower needs one of the process's limited turns to begin an election. A turn expires, so
 // a group that makes no progress can't hold up the others, and voting needs none. A pause of the
 // process counts toward none of a node's own timeouts for another server or a disk.
 //
 // R40: All groups of a process share one memory budget for log entries. Only new proposals and
-// followers that are catching up ever wait for memory. Package budget defines how the memory is
+// followers that are catching up ever wait for memory. pacing.Budget defines how the memory is
 // shared.
 //
 //   - The first pool covers each group's proposal queues and the entries that its leader has not
@@ -679,8 +679,10 @@ func (e *environment) hasRunFor(d time.Duration, since time.Time) bool {
 	return e.now.Sub(since) >= d && e.runningTime(since) >= d
 }
 
-// This part sends and answers the heartbeats of a process's groups in batches, without waking their
-// nodes.
+// --- Batched heartbeats
+
+// This section sends and answers the heartbeats of a process's groups in batches, without waking
+// their nodes.
 //
 // A batched heartbeat is a real heartbeat that also states what the leader expects of the follower:
 // its drawbacks (reasons not to lead) and, unless entries are flowing, a last index, which is

@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file tests the Coordinator and its batched heartbeats.
+
 // idleGroup is a group of three simulated nodes without clients. The nodes have Coordinators and
 // the default timeouts.
 type idleGroup struct {

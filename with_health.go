@@ -684,7 +684,9 @@ func (p *peer) isHealthUncertain(now time.Time) bool {
 	return !p.contact.hasAnswered || p.contact.isSilent || mayRefuseEntries
 }
 
-// This part adds to a Status what the transport knows about certificates: the server's own, and
+// --- Certificates
+
+// This section adds to a Status what the transport knows about certificates: the server's own, and
 // whether it and its peers trust each other.
 
 // distruster is a transport that tests whether it and a peer would accept each other's

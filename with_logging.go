@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/phrase"
 )
 
+// This file has the log lines, metrics and observations of the protocol's events.
+
 // telemetry turns protocol events into log lines, metrics and observations, so that protocol code
 // reports an event with one call. Only the main loop uses it, and its methods never block for long.
 //

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft/internal/snapdir"
 )
 
-// This file replaces a cluster's state by a user's snapshot or backup.
+// This file backs up a cluster's state, and replaces it by a user's snapshot or backup.
 
 // restoreCall is a call of [Raft.Restore] or [Raft.RestoreBackup], which replaces the state of the
 // whole cluster with a user's snapshot.
@@ -604,8 +604,9 @@ func (n *node) stopAfterFailedRollback(attempt *restoreAttempt, err error) {
 	n.stopWith(fmt.Errorf("the FSM refused a user's snapshot and could not get its previous state back; restart the server to continue from the log: %w", err))
 }
 
-// This part backs up and restores a cluster's state, in the archive format of
-// github.com/hashicorp/raft-snapshot.
+// --- Backups
+
+// Backups have the archive format of github.com/hashicorp/raft-snapshot.
 
 // Backup writes an archive of the state to w. The archive includes every write that any server
 // acknowledged before the call. Backup works on any server: it takes a snapshot there, and blocks

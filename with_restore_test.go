@@ -17,8 +17,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// This file tests an FSM that is set back to an older snapshot: by a rollback, while its server writes
-// a newer one, or by a start or a recovery.
+// This file tests Raft.Restore, with its rollbacks and syncs.
 
 // keptJournal keeps its state across crashes. It refuses the snapshot "wrong", and stays as it was then.
 type keptJournal struct{ journal }

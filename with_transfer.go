@@ -17,7 +17,7 @@ import (
 
 // This file transfers the leadership to another server. The leader brings the target's log up to
 // date, and then sends it TimeoutNow, which makes it campaign at once. Ordinarily a caller asks for
-// the transfer, but a leader also starts one on its own (with_transfer.go).
+// the transfer, but a leader also starts one on its own.
 //
 // R12: A node obeys TimeoutNow only from its known leader, and only if the node is a follower, a
 // voter and eligible to campaign. The request must identify its sender, unless the leader never
@@ -164,7 +164,7 @@ func (t *transfer) offers() (c Capabilities) {
 
 // advance returns the TimeoutNow request to send, once the target has the whole log and the voters
 // are released from their lease promises (R20). Otherwise it returns nil. A leader that loses
-// packets can't deliver its log (with_transfer.go).
+// packets can't deliver its log.
 func (t *transfer) advance(m *members, header RPCHeader, hasReleased func(*peer) bool) *TimeoutNowRequest {
 	if t.stage != catchingUp {
 		return nil
@@ -382,7 +382,9 @@ func (h *handover) expire(now time.Time) {
 	}
 }
 
-// This part decides when a leader transfers its leadership unasked, and to whom.
+// --- Automatic transfers
+
+// This section decides when a leader transfers its leadership unasked, and to whom.
 //
 // R25: A leader starts a transfer on its own only if it has evidence that another server would be a
 // better leader. There is one exception: after a minute of inherited backlog, not counting a replay or
@@ -988,7 +990,9 @@ func (a *autoTransfer) isOnlyDistant(p *peer) bool {
 	return p.catchUp.Lag(a.now) <= 2*trip+health.SlowWrite && trip*5/2 <= a.conf().ElectionTimeout
 }
 
-// This part finds a successor for a leader whose own network loses many packets (R25).
+// --- A leader that loses packets
+
+// This section finds a successor for a leader whose own network loses many packets (R25).
 //
 // Suppose that the leader's network card drops a third of its packets. Entries need many packets in
 // a row, so hardly a write commits. But heartbeats are small and overlap, so enough of them arrive

@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
+// This file tests leadership transfers, both those that a caller asks for and automatic ones.
+
 func TestOvertakesTellLossFromAQueue(t *testing.T) {
 	for _, tt := range []struct {
 		about, answers         string // the numbers of the answered heartbeats; a slow one has a tilde

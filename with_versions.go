@@ -413,7 +413,7 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5              // TCP, TLS, the transport's greeting and the heartbeat
 	full := l.node.conf().answerTimeout() // ElectionTimeout, but between a second and a minute
-	// The shortest wait lets a healthy member accept a new connection and answer. pace.Network is
+	// The shortest wait lets a healthy member accept a new connection and answer. pacing.Network is
 	// the round trip to a distant majority, or 0.
 	timeout := min(2*full, minAnswerTimeout+tripsToConnect*max(p.contact.roundTrip, l.pace.Network))
 	switch {

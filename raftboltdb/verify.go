@@ -19,7 +19,7 @@ import (
 // This file checks the page structure of a database before bbolt uses it. bbolt does not validate
 // pages, so a damaged or missing page would crash the process, perhaps days later, with a signal or
 // with a panic on one of bbolt's goroutines. The values in the pages are checked elsewhere: entries
-// by package logentry, the rest by seal.go.
+// by package msgpack, the rest by seal.go.
 
 // verified is the state in which verify has found a file.
 type verified struct {

@@ -187,7 +187,7 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 }
 
 // peakUse samples the use of a host's memory budget until the returned function is called. That
-// function returns the highest value that each field of budget.Use has reached.
+// function returns the highest value that each field of pacing.Use has reached.
 func (c *cluster) peakUse(id string) func() pacing.Use {
 	of, stop, result := private.BudgetOfCoordinator(c.hosts[id].coordinator), make(chan struct{}), make(chan pacing.Use)
 	go func() {

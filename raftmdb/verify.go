@@ -16,7 +16,7 @@ import (
 
 // This file checks the page structure of a data file before LMDB uses it. LMDB does not validate
 // pages, so a damaged or missing page would crash the process with a signal, perhaps days later.
-// The values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
+// The values in the pages are checked elsewhere: entries by package msgpack, the rest by seal.go.
 
 // verify returns an error if a data file is damaged. The caller must keep writers away.
 func verify(path string) error {

@@ -1,5 +1,6 @@
-// Package handoff queues the events of a state machine that needs no goroutine of its own while it
-// is idle.
+// Package handoff has what stands between a node's goroutines: its mailbox, the workers that run on
+// demand, the queues of observers, and the callers that wait for an index, a leadership or a
+// verdict.
 package handoff
 
 import (
@@ -7,6 +8,9 @@ import (
 	"sync"
 	"time"
 )
+
+// This file queues the events of a state machine that needs no goroutine of its own while it is
+// idle.
 
 // Mailbox is a queue of events, which at most one goroutine processes ("serves") at a time. A sender
 // that finds the box idle becomes responsible for it: the sender must either call [Box.Take] until

@@ -1,6 +1,5 @@
-// Package layout finds the Raft logs in a directory, whichever library or service has written them.
-// It takes no lock, changes no file, and imports no database package. It also defines the paths
-// within the directory of a raftgroups.Host.
+// Package layout knows a server's directory: which logs it has, which settings may open it, and
+// whether its files are still there. It imports no database package.
 package layout
 
 import (
@@ -9,6 +8,9 @@ import (
 	"regexp"
 	"slices"
 )
+
+// This file finds the Raft logs in a directory, whichever library or service has written them. It
+// takes no lock, and changes no file.
 
 // Kind is the format of a log.
 type Kind int

@@ -1,4 +1,4 @@
-// Package logging rate-limits the log lines about a failure that recurs.
+// Package logging adapts slog to hclog, and rate-limits the log lines about a failure that recurs.
 package logging
 
 import (
@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 )
+
+// This file rate-limits the log lines about a failure that recurs.
 
 // Interval is how often a persistent failure is logged again.
 const Interval = time.Minute

@@ -5,5 +5,6 @@
 // It accepts everything that go-msgpack accepts for the same fields.
 //
 // The Append functions extend a buffer and return it; lengths must be below 2^32. [Bytes] decodes
-// from a byte slice and [Stream] from a connection. The package does not depend on any Raft type.
+// from a byte slice and [Stream] from a connection. The files logentry and serverlist encode
+// entries and lists of servers. The package does not depend on any Raft type.
 package msgpack

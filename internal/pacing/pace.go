@@ -1,11 +1,14 @@
-// Package pacing decides when a leader appends its queued proposals as a batch, and when a follower
-// forwards its own.
+// Package pacing decides how soon and how much a node does: when a batch is due, what an overloaded
+// FSM admits, when the log's size calls for a snapshot, how groups share their memory, and how long
+// a retry or a pause lasts.
 package pacing
 
 import (
 	"math"
 	"time"
 )
+
+// This file decides when a leader appends its queued proposals as a batch.
 
 // Pace times the leader's batches, so that they are as large as the load allows. No proposal waits
 // much longer than it takes to commit the batch in flight. Pace has no settings.

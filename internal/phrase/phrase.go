@@ -1,14 +1,17 @@
-// Package phrase has the words by which one process recognizes an error of another. Transports and
-// statuses carry errors only as text, and the previous release writes and reads these words too.
-//
-// A writer builds its error around a phrase, and a reader turns the text into a value where it
-// arrives. testing/house lists the readers.
+// Package phrase handles text that people and other processes write or read: the words of errors,
+// printable names, redacted causes, and files that are edited by hand.
 package phrase
 
 import (
 	"regexp"
 	"strings"
 )
+
+// This file has the words by which one process recognizes an error of another. Transports and
+// statuses carry errors only as text, and the previous release writes and reads these words too.
+//
+// A writer builds its error around a phrase, and a reader turns the text into a value where it
+// arrives. testing/house lists the readers.
 
 const (
 	// OtherCluster is in every error that refuses a server of another cluster.
