@@ -30,7 +30,7 @@ func TestPageRenewsItself(t *testing.T) {
 		{"a login page answers", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<title>Sign in</title>") },
 			">The server of this page has not answered for"},
 		{"the mount is named like a route", func(w http.ResponseWriter, r *http.Request) {
-			if _, ok := correctSlash(w, r, protectedRoutes()); ok {
+			if _, ok := correctSlash(w, r, protectedRoutes(routes())); ok {
 				servePage(w, clusterTemplate, newPage(judge(healthy(3).dead(1), now)))
 			}
 		}, ">Writes work without n1. One more failure stops them.</h1>"},

@@ -53,12 +53,24 @@ type HostHandler struct {
 	survey     sharedWork[hostsSurvey]
 }
 
+func hostRoutes() []route[*HostHandler] {
+	return []route[*HostHandler]{
+		{"", http.MethodGet, true, (*HostHandler).statusPage},
+		{"hosts", http.MethodGet, true, (*HostHandler).hosts},
+		{"status", http.MethodGet, true, (*HostHandler).status},
+		{"ready", http.MethodGet, true, (*HostHandler).ready},
+		{"metrics", http.MethodGet, true, (*HostHandler).metrics},
+		{"drain", http.MethodPost, false, (*HostHandler).drain},
+	}
+}
+
 // ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is
 // mounted.
 func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	protected := append(protectedRoutes(routes()), protectedRoutes(hostRoutes())...)
 	if _, isOfGroup := groupIn(r.URL.EscapedPath()); isOfGroup { // a group may be named like a route
 		h.serve(w, r)
-	} else if r, ok := correctSlash(w, r, append(protectedRoutes(), "drain")); ok {
+	} else if r, ok := correctSlash(w, r, protected); ok {
 		h.serve(w, r)
 	}
 }
@@ -66,35 +78,41 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *HostHandler) serve(w http.ResponseWriter, r *http.Request) {
 	if group, isFound := groupIn(r.URL.EscapedPath()); isFound {
 		h.serveGroup(w, r, group)
-		return
+	} else {
+		serve(h, hostRoutes(), w, r)
 	}
-	name := lastElement(r.URL.Path)
-	if name == "drain" {
-		watchClient(w, r, h.drain)
-		return
-	}
+}
+
+func (*HostHandler) serveUnknown(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", http.MethodGet)
 		http.Error(w, "changes apply to one group: send them to groups/NAME/", http.StatusMethodNotAllowed)
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	switch name {
-	case "":
-		servePage(w, hostTemplate, h.page.do(r.Context(), func(ctx context.Context) hostPage { return h.newPage(h.report(ctx)) }))
-	case "hosts":
-		beginJSON(w)
-		_, _ = w.Write(h.reportJSON.do(r.Context(), h.encodeReport)) // fails only if the client has disconnected
-	case "status":
-		serveJSON(w, h.Host.Status())
-	case "ready":
-		h.serveReadiness(w)
-	case "metrics":
-		status := h.Host.Status()
-		serveMetrics(w, hostMetricsText(&status, summarizeGroups(h.Host))+totalsText(private.TotalsOfHost(h.Host)))
-	default:
-		http.Error(w, "no such route: a host serves hosts, status, ready, metrics, drain and groups/NAME/", http.StatusNotFound)
-	}
+	http.Error(w, "no such route: a host serves hosts, status, ready, metrics, drain and groups/NAME/", http.StatusNotFound)
+}
+
+// serveProtected leaves it to next to call authorizeAll, because the request's body decides which
+// groups are concerned.
+func (*HostHandler) serveProtected(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	watchClient(w, r, next)
+}
+
+func (h *HostHandler) statusPage(w http.ResponseWriter, r *http.Request) {
+	servePage(w, hostTemplate, h.page.do(r.Context(), func(ctx context.Context) hostPage { return h.newPage(h.report(ctx)) }))
+}
+
+func (h *HostHandler) hosts(w http.ResponseWriter, r *http.Request) {
+	beginJSON(w)
+	_, _ = w.Write(h.reportJSON.do(r.Context(), h.encodeReport)) // fails only if the client has disconnected
+}
+
+func (h *HostHandler) status(w http.ResponseWriter, _ *http.Request) { serveJSON(w, h.Host.Status()) }
+
+func (h *HostHandler) metrics(w http.ResponseWriter, _ *http.Request) {
+	status := h.Host.Status()
+	serveMetrics(w, hostMetricsText(&status, summarizeGroups(h.Host))+totalsText(private.TotalsOfHost(h.Host)))
 }
 
 // address returns this host's Raft address, as the list from which a survey of all hosts starts.
@@ -131,7 +149,7 @@ func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group s
 		http.Error(w, explainAbsence(h.Host, group), http.StatusNotFound)
 		return
 	}
-	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).serve(w, forGroup(r, group))
+	serve(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}, routes(), w, forGroup(r, group))
 }
 
 // forGroup returns a copy of a request whose PathValue names a group.
@@ -144,11 +162,6 @@ func forGroup(r *http.Request, group string) *http.Request {
 // drain serves a request to drain a host, or to undo a drain. It does not wait for the leadership
 // transfers.
 func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodPost {
-		w.Header().Set("Allow", http.MethodPost)
-		http.Error(w, "this path accepts only the method POST", http.StatusMethodNotAllowed)
-		return
-	}
 	body, err := readFormText(w, r)
 	if err != nil {
 		serveError(w, err, http.StatusBadRequest)
