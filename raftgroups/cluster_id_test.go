@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,10 +64,11 @@ func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 }
 
 // relay accepts connections to addr, and forwards them to the same address in the network of
-// another cluster.
-func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
+// another cluster. stop frees addr, and leaves the connections open.
+func (c *cluster) relay(addr raft.ServerAddress, to *cluster) (stop func()) {
 	listener, dialer := c.network.Listen(addr), to.network.Listen("relay")
-	c.Cleanup(func() { listener.Close() })
+	stop = sync.OnceFunc(func() { listener.Close() })
+	c.Cleanup(stop)
 	pass := func(dst, src net.Conn) {
 		io.Copy(dst, src)
 		dst.Close()
@@ -81,6 +83,7 @@ func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 			}
 		}
 	}()
+	return stop
 }
 
 // Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs

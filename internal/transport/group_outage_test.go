@@ -25,6 +25,7 @@ type rollCall struct{ Protocol }
 
 func (rollCall) Describe(req any) Traits          { return req.(Traits) }
 func (rollCall) WriteRequest(*bufio.Writer, any)  {}
+func (rollCall) HasReason(any) bool               { return false }
 func (rollCall) Sender(msg any) (*[]byte, []byte) { return msg.(*[]byte), nil }
 
 func (rollCall) ReadResponse(d *msgpack.Stream, resp any) (string, error) {
