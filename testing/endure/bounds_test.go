@@ -71,7 +71,7 @@ func (r *run) maxLog(s *server) int64 {
 	switch {
 	case r.pinsLog() && r.setup.measuresLog() && s.isVoter():
 		// A leader keeps entries for a follower until its disk is low, but not until that is full.
-		return r.diskSize(s.id) - r.diskSize(s.id)/32
+		return r.diskSize(s.ID) - r.diskSize(s.ID)/32
 	case r.pinsLog() && s.isVoter():
 		return r.filesFor(r.usualLog() + pinBytes)
 	case isVictim && r.part == disk:
@@ -82,10 +82,10 @@ func (r *run) maxLog(s *server) int64 {
 		return r.filesFor(r.usualLog() + r.bytesIn(2*slowPersist))
 	case isVictim && r.part == persist:
 		// The manual says that the log grows while a Persist hangs.
-		return r.filesFor(r.usualLog() + r.bytesAfter(s, s.node.Status().SnapshotIndex))
+		return r.filesFor(r.usualLog() + r.bytesAfter(s, s.Raft.Status().SnapshotIndex))
 	case isVictim && r.part == apply:
 		// The manual says that the log grows with the backlog of the FSM.
-		return r.filesFor(r.usualLog() + r.bytesAfter(s, s.node.AppliedIndex()) + r.lateSnapshot().log)
+		return r.filesFor(r.usualLog() + r.bytesAfter(s, s.Raft.AppliedIndex()) + r.lateSnapshot().log)
 	case r.part == link:
 		// A leader keeps entries for a follower that gets a snapshot, until that has been silent.
 		return r.filesFor(r.usualLog() + r.bytesIn(silentFor+betweenSnapshots))
@@ -99,12 +99,12 @@ func (r *run) maxLog(s *server) int64 {
 
 // bytesAfter returns the bytes of a server's entries after an index.
 func (r *run) bytesAfter(s *server, index uint64) int64 {
-	return int64(max(s.node.LastIndex(), index)-index) * int64(r.commandSize())
+	return int64(max(s.Raft.LastIndex(), index)-index) * int64(r.commandSize())
 }
 
 func (r *run) checkLogIsShort(s *server) error {
 	if size, usual := s.logSize(), r.filesFor(r.usualLog()); size > usual {
-		return fmt.Errorf("the log of %s has %d KiB, and usually at most %d", s.id, size>>10, usual>>10)
+		return fmt.Errorf("the log of %s has %d KiB, and usually at most %d", s.ID, size>>10, usual>>10)
 	}
 	return nil
 }

@@ -50,8 +50,8 @@ func (r *run) found() {
 		r.must(r.addServer(id).start())
 	}
 	r.await("a compacted log", time.Now(), writesWithin+2*betweenSnapshots, r.each(func(s *server) error {
-		if index := s.node.Status().SnapshotIndex; index < 3*shortCount/2 {
-			return fmt.Errorf("the snapshot of %s ends at %d", s.id, index)
+		if index := s.Raft.Status().SnapshotIndex; index < 3*shortCount/2 {
+			return fmt.Errorf("the snapshot of %s ends at %d", s.ID, index)
 		}
 		return nil
 	}))
@@ -62,7 +62,7 @@ func (r *run) beginFault() {
 	begun := make(chan struct{})
 	begin := sync.OnceFunc(func() {
 		r.faulty.fault.Store(r.fault)
-		r.fault.begin(r.faulty.id, slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == r.faulty.id }))
+		r.fault.begin(r.faulty.ID, slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == r.faulty.ID }))
 		close(begun)
 	})
 	switch r.victim {
@@ -75,10 +75,10 @@ func (r *run) beginFault() {
 	case nonvoter:
 		r.faulty = r.addServer(nonvoterID)
 		r.faulty.beforeRestore = begin
-		r.must(first.node.AddNonvoter(nonvoterID, nonvoterID, 0, 0).Error())
+		r.must(first.Raft.AddNonvoter(nonvoterID, nonvoterID, 0, 0).Error())
 		r.must(r.faulty.start())
 	}
-	r.await("the fault of "+r.faulty.id, time.Now(), readyWithin, func() error {
+	r.await("the fault of "+r.faulty.ID, time.Now(), readyWithin, func() error {
 		select {
 		case <-begun:
 			return nil
@@ -113,7 +113,7 @@ func (r *run) failOver() {
 	switch {
 	case r.faulty == old || !r.faulty.isVoter():
 		r.kill(old)
-		r.awaitWrite("a write without " + old.id)
+		r.awaitWrite("a write without " + old.ID)
 	case !r.slowsLog():
 		r.failOverToVictim(old)
 	default: // no quorum is healthy, so nothing is due
@@ -122,7 +122,7 @@ func (r *run) failOver() {
 			r.tick()
 		}
 	}
-	r.step(old.id + " starts again")
+	r.step(old.ID + " starts again")
 	r.must(old.start())
 	r.awaitWrite("a write after the restart")
 	r.keepWriting(betweenSnapshots)
@@ -130,7 +130,7 @@ func (r *run) failOver() {
 
 func (r *run) kill(s *server) {
 	r.Helper()
-	r.step(s.id + " is killed")
+	r.step(s.ID + " is killed")
 	s.kill()
 }
 
@@ -138,14 +138,14 @@ func (r *run) kill(s *server) {
 func (r *run) failOverToVictim(old *server) {
 	elected := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(elected, false, func(o *raft.Observation) bool { return o.Data == any(raft.Leader) })
-	r.faulty.node.RegisterObserver(observer)
-	defer r.faulty.node.DeregisterObserver(observer)
-	mend := r.network.Cut(old.id, r.votersBut(old, r.faulty)[0].id)
+	r.faulty.Raft.RegisterObserver(observer)
+	defer r.faulty.Raft.DeregisterObserver(observer)
+	mend := r.network.Cut(old.ID, r.votersBut(old, r.faulty)[0].ID)
 	defer mend() // not before the election, because that delivers the entry
-	r.clients.send(old.node, 0)
+	r.clients.send(old.Raft, 0)
 	time.Sleep(10 * simnet.Latency) // in virtual time, the victim has surely stored it by then
 	r.kill(old)
-	r.awaitWrite("a write without " + old.id)
+	r.awaitWrite("a write without " + old.ID)
 	if len(elected) == 0 {
 		r.Fatal("the victim has not won the election, so the run has exercised too little")
 	}
@@ -174,7 +174,7 @@ func (r *run) checkStates() {
 	state := r.servers[0].state.list()
 	for _, s := range r.servers[1:] {
 		if !slices.Equal(s.state.list(), state) {
-			r.Errorf("the states of %s and %s differ", r.servers[0].id, s.id)
+			r.Errorf("the states of %s and %s differ", r.servers[0].ID, s.ID)
 		}
 	}
 	if slices.Sort(state); len(slices.Compact(slices.Clone(state))) < len(state) {

@@ -58,16 +58,16 @@ func (r *run) measure() {
 	for _, s := range r.servers {
 		heap -= s.files.Resident()
 		// The victim gets time to work off its log; see awaitRecovery.
-		if s.process != nil && (s != r.faulty || r.fault.isOn.Load()) {
-			m.note("KiB of log", s.id, s.logSize()>>10, r.maxLog(s)>>10)
+		if s.Raft != nil && (s != r.faulty || r.fault.isOn.Load()) {
+			m.note("KiB of log", s.ID, s.logSize()>>10, r.maxLog(s)>>10)
 		}
-		m.note("snapshots", s.id, int64(len(s.snapshots())), maxSnapshots)
-		m.note("connections", s.id, int64(r.network.Conns(s.id)), r.maxConnections())
+		m.note("snapshots", s.ID, int64(len(s.snapshots())), maxSnapshots)
+		m.note("connections", s.ID, int64(r.network.Conns(s.ID)), r.maxConnections())
 		for to, count := range s.dials.take() {
-			m.note("dials a minute", s.id+" to "+to, int64(count), maxDials)
+			m.note("dials a minute", s.ID+" to "+to, int64(count), maxDials)
 		}
 		for message, count := range s.lines.take() {
-			m.note("lines a minute", fmt.Sprintf("%s, %q,", s.id, message), int64(count), maxLines)
+			m.note("lines a minute", fmt.Sprintf("%s, %q,", s.ID, message), int64(count), maxLines)
 		}
 	}
 	m.note("KiB of heap", "all", heap>>10, r.maxHeap()>>10)

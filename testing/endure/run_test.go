@@ -43,7 +43,7 @@ func (r *run) must(err error) {
 // tick proposes one command to the leader, if there is one, and lets an interval pass.
 func (r *run) tick() {
 	if s := r.leader(); s != nil {
-		r.clients.send(s.node, r.commandSize())
+		r.clients.send(s.Raft, r.commandSize())
 	}
 	time.Sleep(interval)
 	synctest.Wait()
@@ -79,14 +79,14 @@ func (r *run) describeLeader() error {
 	if s == nil {
 		return errors.New("there is no leader")
 	}
-	status := s.node.Status()
-	return fmt.Errorf("%s leads, has applied entry %d of %d, and reports %+v", s.id, status.AppliedIndex, status.LastIndex, status.Problems)
+	status := s.Raft.Status()
+	return fmt.Errorf("%s leads, has applied entry %d of %d, and reports %+v", s.ID, status.AppliedIndex, status.LastIndex, status.Problems)
 }
 
 // leader returns the server that leads in the highest term, or nil.
 func (r *run) leader() (leader *server) {
 	for _, s := range r.servers {
-		if s.process != nil && s.node.State() == raft.Leader && (leader == nil || s.node.CurrentTerm() > leader.node.CurrentTerm()) {
+		if s.Raft != nil && s.Raft.State() == raft.Leader && (leader == nil || s.Raft.CurrentTerm() > leader.Raft.CurrentTerm()) {
 			leader = s
 		}
 	}
@@ -120,7 +120,8 @@ func (r *run) each(check func(*server) error) func() error {
 }
 
 func (r *run) addServer(id string) *server {
-	s := &server{id: id, setup: r.setup, network: r.network, files: simdisk.NewSparse(r.diskSize(id)), records: newRecords(), beforeRestore: func() {}}
+	s := &server{setup: r.setup, network: r.network, files: simdisk.NewSparse(r.diskSize(id)), records: newRecords(), beforeRestore: func() {}}
+	s.ID = id
 	if r.setup == ownLog {
 		s.dir = r.TempDir()
 	}
@@ -131,7 +132,7 @@ func (r *run) addServer(id string) *server {
 func (r *run) finish() {
 	r.fault.end()
 	for _, s := range r.servers {
-		if s.process != nil {
+		if s.Shutdown != nil {
 			s.kill()
 		}
 	}

@@ -1,8 +1,6 @@
 package endure_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -18,7 +16,9 @@ import (
 	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftadmin"
@@ -57,7 +57,7 @@ func tune(_ string, conf *raft.Config) {
 
 // server is a machine.
 type server struct {
-	id      string
+	simserver.Server
 	setup   setup
 	network *simnet.Network
 	fault   atomic.Pointer[fault] // nil on a healthy server
@@ -70,40 +70,32 @@ type server struct {
 	records *records // the service's log store
 	dir     string   // on a real disk, for the snapshots of ownLog
 
-	*process // nil while the server is down
-}
-
-// process is a server from one start until it is killed.
-type process struct {
-	brake  brake
-	port   countingPort
-	logger *slog.Logger
-	state  *numbers
-
-	node  *raft.Raft
+	// These belong to one process. Raft is nil while the server is down.
+	brake brake
+	state *numbers
 	host  *raftgroups.Host
-	close func(context.Context) error
 }
 
 func (s *server) start() error {
 	b := brake{&s.fault, make(chan struct{})}
-	s.process = &process{
-		brake: b, port: countingPort{s.network.Listen(s.id), &s.dials}, logger: slog.New(countingHandler{s.id, &s.lines, nil}),
-		state: &numbers{brake: b, beforeRestore: s.beforeRestore}, close: func(context.Context) error { return nil },
-	}
+	s.brake, s.state = b, &numbers{brake: b, beforeRestore: s.beforeRestore}
+	s.Stream = countingPort{s.network.Listen(s.ID), &s.dials}
+	s.Logger = slog.New(countingHandler{s.ID, &s.lines, nil})
 	// Only the log's syncs may wait; see simdisk.DelayLog.
 	s.files.BeforeSync = func(name string, written int) {
 		if filepath.Dir(name) == s.logDir() {
 			b.onWrite(written)
 		}
 	}
+	conf := raft.DefaultConfig()
+	tune("", conf)
 	switch s.setup {
 	case newRaft:
-		return s.openNewRaft()
+		return s.openNewRaft(conf)
 	case ownLog:
-		return s.openNode(s.dir, raftnode.Store{Log: logStore{s.records, b}})
+		return s.openNode(conf, raftnode.Store{Log: logStore{s.records, b}})
 	case defaultLog:
-		return s.openDefaultStores()
+		return s.openDefaultStores(conf)
 	default:
 		return s.openHost()
 	}
@@ -111,77 +103,37 @@ func (s *server) start() error {
 
 // kill takes the port and the disk from the process, and then ends it.
 func (s *server) kill() {
-	p := s.process
-	p.port.Close()
-	s.process, s.files = nil, s.files.Clone()
-	close(p.brake.killed)
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	_ = p.close(ctx) // a killed process reports nothing
-}
-
-func (s *server) isVoter() bool { return s.id != nonvoterID }
-
-func (s *server) config() *raft.Config {
-	conf := raft.DefaultConfig()
-	tune("", conf)
-	conf.LocalID, conf.Logger = raft.ServerID(s.id), raft.SlogLogger(s.logger)
-	return conf
-}
-
-// transport has the settings that raftnode gives its own.
-func (s *server) transport() *raft.NetworkTransport {
-	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: s.port, MaxPool: 3, Timeout: 10 * time.Second, Logger: raft.SlogLogger(s.logger),
+	s.Kill(func() {
+		s.files = s.files.Clone()
+		close(s.brake.killed)
 	})
+	s.host = nil
 }
 
-func (s *server) openNewRaft() error {
-	opened, err := private.OpenSnapshots(s.files, simdisk.Dir, 2)
-	if err != nil {
-		return err
-	}
-	conf, log, snapshots, trans := s.config(), logStore{s.records, s.brake}, opened.(raft.SnapshotStore), s.transport()
-	if s.isVoter() {
-		var members raft.Configuration
-		for _, id := range voters {
-			members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
-		}
-		if err := raft.BootstrapCluster(conf, log, log, snapshots, trans, members); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
-			return err
-		}
-	}
-	node, err := raft.NewRaft(conf, s.state, log, log, snapshots, trans)
-	if err == nil {
-		s.node, s.close = node, func(context.Context) error { return node.Shutdown().Error() }
-	}
-	return err
-}
+func (s *server) isVoter() bool { return s.ID != nonvoterID }
 
-// openDefaultStores passes raftnode the stores that it would open itself on a real disk.
-func (s *server) openDefaultStores() error {
+func (s *server) openNewRaft(conf *raft.Config) error {
 	snapshots, err := private.OpenSnapshots(s.files, simdisk.Dir, 2)
 	if err != nil {
 		return err
 	}
-	private.WatchSpace(snapshots, vfs.SpaceWatch{LimitsLog: true, Measure: s.files.Space})
-	private.SnapshotBySize(snapshots, pacing.SnapshotRule{Threshold: shortCount, Trailing: shortCount, ShortLog: 64 << 20})
-	log, err := private.OpenLog(s.files, s.logDir())
+	log := logStore{s.records, s.brake}
+	store := raftnode.Store{Log: log, Stable: log, Snapshots: snapshots.(raft.SnapshotStore)}
+	return s.OpenRaft(conf, s.state, store, simserver.NewTransport(s.Stream, nil, s.Logger), voters)
+}
+
+func (s *server) openDefaultStores(conf *raft.Config) error {
+	store, err := simserver.OpenStores(s.files, s.files.Space)
 	if err != nil {
 		return err
 	}
-	return s.openNode("", raftnode.Store{Log: log.(raft.LogStore), Snapshots: snapshots.(raft.SnapshotStore)})
+	rule := pacing.SnapshotRule{Threshold: shortCount, Trailing: shortCount, ShortLog: 64 << 20}
+	private.SnapshotBySize(store.Snapshots, rule)
+	return s.openNode(conf, store)
 }
 
-func (s *server) openNode(dir string, store raftnode.Store) error {
-	config := raftnode.Config{ID: s.id, Dir: dir, Join: voters, Store: store, Raft: s.config(), Transport: s.transport()}
-	if !s.isVoter() {
-		config.Join = append(slices.Clone(voters), s.id)
-	}
-	node, err := raftnode.Open(config, s.state)
-	if err == nil {
-		s.node, s.close = node.Raft, node.Shutdown
-	}
+func (s *server) openNode(conf *raft.Config, store raftnode.Store) error {
+	_, err := s.OpenNode(raftnode.Config{Dir: s.dir, Join: voters, Store: store, Raft: conf}, s.state)
 	return err
 }
 
@@ -190,28 +142,19 @@ type hostFiles struct{ *simdisk.Sparse }
 
 func (hostFiles) SegmentSize() int64 { return segmentSize }
 
-func (s *server) openHost() error {
-	config := raftgroups.Config{ID: s.id, Dir: simdisk.Dir, Stream: s.port, Logger: s.logger, Silence: *timeout, Tune: tune}
-	opened, err := private.OpenHost(config, hostFiles{s.files})
-	if err != nil {
+func (s *server) openHost() (err error) {
+	config := raftgroups.Config{Silence: *timeout, Tune: tune}
+	if s.host, err = simhost.Open(&s.Server, config, hostFiles{s.files}); err != nil {
 		return err
 	}
-	s.host = opened.(*raftgroups.Host)
-	s.close = s.host.Close
-	open := s.host.Join
 	if s.isVoter() {
-		open = s.host.Open
 		for _, group := range idleGroups {
-			if _, err := open(group, &numbers{brake: s.brake, beforeRestore: func() {}}, voters...); err != nil {
+			if _, err := s.host.Open(group, &numbers{brake: s.brake, beforeRestore: func() {}}, voters...); err != nil {
 				return err
 			}
 		}
 	}
-	node, err := open(busyGroup, s.state, voters...)
-	if err == nil {
-		s.node = node.Raft
-	}
-	return err
+	return simhost.OpenGroup(&s.Server, s.host, busyGroup, s.state, voters)
 }
 
 func (s *server) logDir() string {
@@ -255,36 +198,36 @@ func (s *server) snapshots() (indexes []uint64) {
 
 // checkHasBase returns an error if the server lacks the snapshot that its next start needs.
 func (s *server) checkHasBase() error {
-	base := s.node.Status().SnapshotIndex
+	base := s.Raft.Status().SnapshotIndex
 	if stored := s.snapshots(); base > slices.Max(append(stored, 0)) {
-		return fmt.Errorf("the log of %s continues the snapshot of entry %d, but its disk has those of %v", s.id, base, stored)
+		return fmt.Errorf("the log of %s continues the snapshot of entry %d, but its disk has those of %v", s.ID, base, stored)
 	}
 	return nil
 }
 
 // checkReady returns the reason why the server's readiness probe fails, or nil.
 func (s *server) checkReady() error {
-	var handler http.Handler = &raftadmin.Handler{Raft: s.node}
+	var handler http.Handler = &raftadmin.Handler{Raft: s.Raft}
 	if s.host != nil {
 		handler = &raftadmin.HostHandler{Host: s.host}
 	}
 	answer := httptest.NewRecorder()
 	if handler.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/raft/ready", nil)); answer.Code != http.StatusOK {
-		return fmt.Errorf("%s is not ready: %s", s.id, strings.TrimSpace(answer.Body.String()))
+		return fmt.Errorf("%s is not ready: %s", s.ID, strings.TrimSpace(answer.Body.String()))
 	}
 	return nil
 }
 
 // checkConditions returns the conditions that the server reports in any of its groups, or nil.
 func (s *server) checkConditions() error {
-	problems := s.node.Status().Problems
+	problems := s.Raft.Status().Problems
 	if s.host != nil && s.isVoter() {
 		for _, group := range idleGroups {
 			problems = append(problems, s.host.Node(group).Status().Problems...)
 		}
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%s reports %+v", s.id, problems)
+		return fmt.Errorf("%s reports %+v", s.ID, problems)
 	}
 	return nil
 }

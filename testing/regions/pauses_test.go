@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/distant"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftstate"
@@ -78,13 +77,13 @@ var counter = raftstate.New[count]("counter", raftstate.Commands{"increment": in
 // counters has the replica of counter that runs on each machine.
 type counters struct{ replicas sync.Map }
 
-func (c *counters) open(t *testing.T, m *distant.Machine) (*raft.Raft, func(context.Context) error, error) {
-	replica, err := counter.Open(nodeConfig(t, m))
-	if err != nil {
-		return nil, nil, err
+func (c *counters) open(_ *testing.T, m *distant.Machine) error {
+	replica, err := counter.Open(m.NodeConfig(nodeConfig(m)))
+	if err == nil {
+		c.replicas.Store(m, replica)
+		m.Raft, m.Shutdown = replica.Node.Raft, replica.Node.Shutdown
 	}
-	c.replicas.Store(m, replica)
-	return replica.Node.Raft, replica.Node.Shutdown, nil
+	return err
 }
 
 func (c *counters) increment(ctx context.Context, m *distant.Machine) error {

@@ -1,11 +1,9 @@
 package sweep_test
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"io"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -18,7 +16,9 @@ import (
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -49,23 +49,20 @@ var addresses = []string{victimID, "b", "c"}
 const victimID = "a"
 
 type server struct {
-	id      string
+	simserver.Server
 	network *simnet.Network
-	logger  *slog.Logger
 	disk    *crashtest.Disk
 	isTight atomic.Bool // the disk reports little free space
 	isDown  bool        // the workload has stopped the server
 
-	// These belong to one process.
-	port  *simnet.Port
+	// These belong to one process. Raft is nil until its start has succeeded.
 	host  *raftgroups.Host
-	node  *raftnode.Node // nil until the start has succeeded
 	state *numbers
 }
 
 func (s *server) space() vfs.Space {
 	switch {
-	case s.id != victimID:
+	case s.ID != victimID:
 		return vfs.Space{} // saves the time for a host's reserve
 	case s.isTight.Load():
 		return vfs.Space{Total: 32 << 20, Free: 2 << 20}
@@ -79,42 +76,30 @@ func tune(_ string, conf *raft.Config) {
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 5*time.Second, 5*time.Second, 5*time.Second
 }
 
-// openNode passes raftnode the kinds of stores that it would open itself on a real disk.
 func (s *server) openNode() error {
 	disk := &files{s.disk, s.space}
-	snapshots, err := private.OpenSnapshots(disk, simdisk.Dir, 2)
+	store, err := simserver.OpenStores(disk, s.space)
 	if err != nil {
 		return err
 	}
 	// The usual reserve of 4 MiB would take most of the time of a run.
-	snapshotFiles := private.SnapshotFilesOf(snapshots)
+	snapshotFiles := private.SnapshotFilesOf(store.Snapshots)
 	snapshotFiles.Reserve = reserve.New(disk, snapshotFiles.Dir+layout.ReserveSuffix, 128<<10)
-	private.WatchSpace(snapshots, vfs.SpaceWatch{LimitsLog: true, Measure: s.space})
-	log, err := private.OpenLog(disk, filepath.Join(simdisk.Dir, layout.OwnName))
-	if err != nil {
-		return err
-	}
 	conf := raft.DefaultConfig()
 	tune("", conf)
-	s.port, s.state = s.network.Listen(s.id), new(numbers)
-	s.node, err = raftnode.Open(raftnode.Config{
-		ID: s.id, Join: addresses, Raft: conf, Logger: s.logger,
-		Store:     raftnode.Store{Log: log.(raft.LogStore), Snapshots: snapshots.(raft.SnapshotStore)},
-		Transport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: s.port, MaxPool: 2, Timeout: 5 * time.Second, Logger: raft.SlogLogger(s.logger)}),
-	}, s.state)
+	s.Stream, s.state = s.network.Listen(s.ID), new(numbers)
+	_, err = s.OpenNode(raftnode.Config{Join: addresses, Raft: conf, Store: store}, s.state)
 	return err
 }
 
 // openHost keeps the host running if a group fails to open, so the next call needs no restart.
 func (s *server) openHost() (err error) {
 	if s.host == nil {
-		s.port = s.network.Listen(s.id)
-		config := raftgroups.Config{ID: s.id, Dir: simdisk.Dir, Stream: s.port, Logger: s.logger, BalanceDisabled: true, Tune: tune}
-		host, err := private.OpenHost(config, &files{s.disk, s.space})
-		if err != nil {
+		s.Stream = s.network.Listen(s.ID)
+		config := raftgroups.Config{BalanceDisabled: true, Tune: tune}
+		if s.host, err = simhost.Open(&s.Server, config, &files{s.disk, s.space}); err != nil {
 			return err
 		}
-		s.host = host.(*raftgroups.Host)
 	}
 	if s.host.Node(idleGroup) == nil {
 		if _, err := s.host.Open(idleGroup, new(numbers), addresses...); err != nil {
@@ -122,8 +107,7 @@ func (s *server) openHost() (err error) {
 		}
 	}
 	s.state = new(numbers)
-	s.node, err = s.host.Open(busyGroup, s.state, addresses...)
-	return err
+	return simhost.OpenGroup(&s.Server, s.host, busyGroup, s.state, addresses)
 }
 
 // failure returns the reason that the server gives for having stopped by itself, or "".
@@ -135,21 +119,10 @@ func (s *server) failure() string {
 		if failed := s.host.Status().Failed; len(failed) > 0 {
 			return failed[0].Reason
 		}
-	case s.node != nil && s.node.State() == raft.Shutdown:
-		return s.node.Status().StoreError
+	case s.Raft != nil && s.Raft.State() == raft.Shutdown:
+		return s.Raft.Status().StoreError
 	}
 	return ""
-}
-
-// stop ends the process, and returns the error of its shutdown.
-func (s *server) stop() (err error) {
-	if s.host != nil {
-		err = s.host.Close(context.Background())
-	} else if s.node != nil {
-		err = s.node.Shutdown(context.Background())
-	}
-	s.host, s.node = nil, nil
-	return err
 }
 
 // numbers is an FSM that keeps the number at the beginning of each command.

@@ -75,14 +75,16 @@ func play(t *testing.T, k kind, in *injector) {
 	r := &run{T: t, kind: k, injector: in}
 	network := simnet.New()
 	for _, id := range addresses {
-		r.servers = append(r.servers, &server{id: id, network: network, disk: crashtest.NewDisk(), logger: slog.New(slog.DiscardHandler)})
+		s := &server{network: network, disk: crashtest.NewDisk()}
+		s.ID, s.Logger = id, slog.New(slog.DiscardHandler)
+		r.servers = append(r.servers, s)
 	}
 	r.victim = r.servers[0]
-	r.victim.logger = slog.New(slog.NewTextHandler(&r.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	r.victim.Logger = slog.New(slog.NewTextHandler(&r.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	r.victim.disk.Before = in.before
 	defer func() {
 		for _, s := range r.servers {
-			_ = s.stop() // the run has its verdict
+			_ = s.Close(context.Background()) // the run has its verdict
 		}
 		time.Sleep(time.Hour) // lets the connections time out
 		if t.Failed() {
@@ -132,7 +134,7 @@ func (r *run) until(what string, action func(context.Context) error) {
 
 func (r *run) startAll() (err error) {
 	for _, s := range r.servers {
-		if s.node == nil && !s.isDown {
+		if s.Raft == nil && !s.isDown {
 			err = errors.Join(err, r.kind.open(s))
 		}
 	}
@@ -162,11 +164,12 @@ func (r *run) restartIfBroken(last error) {
 // stop shuts a server down until its field isDown is cleared.
 func (r *run) stop(s *server) {
 	r.Helper()
-	if err := s.stop(); err != nil && !r.injector.hasBegun() {
-		r.Fatalf("stopping %s: %v", s.id, err)
+	s.host = nil
+	if err := s.Close(context.Background()); err != nil && !r.injector.hasBegun() {
+		r.Fatalf("stopping %s: %v", s.ID, err)
 	}
 	if open := s.disk.OpenFiles(); open > 0 {
-		r.Fatalf("%s has left %d files open", s.id, open)
+		r.Fatalf("%s has left %d files open", s.ID, open)
 	}
 	s.isDown = true
 }
@@ -175,16 +178,16 @@ func (r *run) lead() {
 	r.Helper()
 	r.until("making the victim the leader", func(ctx context.Context) error {
 		for _, s := range r.servers[1:] {
-			if s.node != nil && s.node.State() == raft.Leader {
-				if err := s.node.LeadershipTransferToServer(victimID, victimID).Error(); err != nil {
+			if s.Raft != nil && s.Raft.State() == raft.Leader {
+				if err := s.Raft.LeadershipTransferToServer(victimID, victimID).Error(); err != nil {
 					return err
 				}
 			}
 		}
-		if _, err := r.victim.node.ReadIndex(ctx); err != nil {
+		if _, err := r.victim.Raft.ReadIndex(ctx); err != nil {
 			return err
 		}
-		return r.victim.node.VerifyLeader().Error()
+		return r.victim.Raft.VerifyLeader().Error()
 	})
 }
 
@@ -197,7 +200,7 @@ func (r *run) write(count int) {
 			command := make([]byte, 4<<10)
 			binary.BigEndian.PutUint64(command, r.proposed)
 			running := r.servers[slices.IndexFunc(r.servers, func(s *server) bool { return !s.isDown })]
-			_, _, err := running.node.Propose(ctx, command)
+			_, _, err := running.Raft.Propose(ctx, command)
 			return err
 		})
 		r.acknowledged = append(r.acknowledged, r.proposed)
@@ -215,7 +218,7 @@ func (r *run) compact(servers ...*server) {
 }
 
 func snapshot(s *server) error {
-	if err := s.node.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+	if err := s.Raft.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return err
 	}
 	return nil
@@ -224,17 +227,17 @@ func snapshot(s *server) error {
 // catchUp waits until a server has applied all that is committed, and checks its state.
 func (r *run) catchUp(s *server) {
 	r.Helper()
-	r.until("a read on "+s.id, func(ctx context.Context) error {
-		index, err := s.node.ReadIndex(ctx)
+	r.until("a read on "+s.ID, func(ctx context.Context) error {
+		index, err := s.Raft.ReadIndex(ctx)
 		if err != nil {
 			return err
 		}
-		return s.node.WaitApplied(ctx, index)
+		return s.Raft.WaitApplied(ctx, index)
 	})
 	state := s.state.list()
 	for _, number := range r.acknowledged {
 		if !slices.Contains(state, number) {
-			r.Fatalf("%s has lost the acknowledged write %d", s.id, number)
+			r.Fatalf("%s has lost the acknowledged write %d", s.ID, number)
 		}
 	}
 }
@@ -260,7 +263,7 @@ func (r *run) backUp() []byte {
 	var backup bytes.Buffer
 	r.until("a backup", func(ctx context.Context) error {
 		backup.Reset()
-		return r.victim.node.Backup(ctx, &backup)
+		return r.victim.Raft.Backup(ctx, &backup)
 	})
 	return backup.Bytes()
 }
@@ -269,8 +272,8 @@ func (r *run) backUp() []byte {
 func (r *run) restore() {
 	backup := r.backUp()
 	r.until("a restore", func(ctx context.Context) error {
-		leader := slices.IndexFunc(r.servers, func(s *server) bool { return s.node.State() == raft.Leader })
-		return r.servers[max(leader, 0)].node.RestoreBackup(ctx, bytes.NewReader(backup))
+		leader := slices.IndexFunc(r.servers, func(s *server) bool { return s.Raft.State() == raft.Leader })
+		return r.servers[max(leader, 0)].Raft.RestoreBackup(ctx, bytes.NewReader(backup))
 	})
 	r.compact(r.victim)
 }
@@ -285,7 +288,7 @@ func (r *run) tighten() {
 				return err
 			}
 		}
-		_, err := r.victim.node.ReadIndex(ctx)
+		_, err := r.victim.Raft.ReadIndex(ctx)
 		if names := r.list(r.kind.snapshots); len(names) != 1 {
 			return fmt.Errorf("the snapshots are %v", names)
 		}
@@ -340,7 +343,7 @@ func (r *run) checkWorks() {
 		old = slices.DeleteFunc(old, func(name string) bool { return !slices.Contains(now, name) })
 	}
 	r.until("a report without problems", func(context.Context) error {
-		if s := r.victim.node.Status(); len(s.Problems) > 0 || s.StoreError != "" {
+		if s := r.victim.Raft.Status(); len(s.Problems) > 0 || s.StoreError != "" {
 			return fmt.Errorf("the status has %+v, and the store's error is %q", s.Problems, s.StoreError)
 		}
 		return nil
@@ -351,13 +354,14 @@ func (r *run) checkWorks() {
 // applied. The other servers could hide such a loss, so a copy of the victim starts alone.
 func (r *run) checkDurable() {
 	r.catchUp(r.victim)
-	applied := r.victim.node.Status().AppliedIndex
-	alone := &server{id: r.victim.id, network: simnet.New(), disk: r.victim.disk.Crash(crashtest.Nothing), logger: r.victim.logger}
+	applied := r.victim.Raft.Status().AppliedIndex
+	alone := &server{network: simnet.New(), disk: r.victim.disk.Crash(crashtest.Nothing)}
+	alone.ID, alone.Logger = victimID, r.victim.Logger
 	defer r.stop(alone)
 	if err := r.kind.open(alone); err != nil {
 		r.Fatalf("the start after a power cut has failed: %v", err)
 	}
-	if last := alone.node.Status().LastIndex; last < applied {
+	if last := alone.Raft.Status().LastIndex; last < applied {
 		r.Fatalf("after a power cut the log ends at %d, but entry %d was applied", last, applied)
 	}
 }
@@ -365,7 +369,7 @@ func (r *run) checkDurable() {
 // cutPower leaves each server only what it has synced.
 func (r *run) cutPower() {
 	for _, s := range r.servers {
-		s.port.Close()
+		s.Stream.Close()
 	}
 	for _, s := range r.servers {
 		synced := s.disk.Crash(crashtest.Nothing)
@@ -378,7 +382,7 @@ func (r *run) checkStates() {
 	r.write(1)
 	for _, s := range r.servers {
 		if r.catchUp(s); !slices.Equal(s.state.list(), r.victim.state.list()) {
-			r.Errorf("%s has the state %v, and the victim %v", s.id, s.state.list(), r.victim.state.list())
+			r.Errorf("%s has the state %v, and the victim %v", s.ID, s.state.list(), r.victim.state.list())
 		}
 	}
 }

@@ -1,14 +1,15 @@
 package distant
 
 import (
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
+	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -41,19 +42,16 @@ func (connect Connect) Cluster(t *testing.T, network *simnet.Network, flush time
 	var servers []Server
 	var all raft.Configuration
 	for _, name := range []string{"a", "b", "c"} {
-		conf, disk, port := raft.DefaultConfig(), &Disk{InmemStore: raft.NewInmemStore()}, network.Listen(name)
-		conf.LocalID, conf.Logger = raft.ServerID(name), hclog.NewNullLogger()
+		disk, port := &Disk{InmemStore: raft.NewInmemStore()}, network.Listen(name)
 		disk.Flush.Store(int64(flush))
-		r, err := raft.NewRaft(conf, new(rafttest.MockFSM), disk, disk, raft.NewInmemSnapshotStore(), connect(t, port))
-		if err != nil {
+		s := &simserver.Server{ID: name, Stream: port, Logger: slog.New(slog.DiscardHandler)}
+		store := raftnode.Store{Log: disk, Stable: disk, Snapshots: raft.NewInmemSnapshotStore()}
+		if err := s.OpenRaft(raft.DefaultConfig(), new(rafttest.MockFSM), store, connect(t, port), nil); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() {
-			_ = port.Close()
-			_ = r.Shutdown().Error()
-		})
-		servers = append(servers, Server{r, disk})
-		all.Servers = append(all.Servers, raft.Server{ID: conf.LocalID, Address: raft.ServerAddress(name)})
+		t.Cleanup(func() { s.Kill(func() {}) })
+		servers = append(servers, Server{s.Raft, disk})
+		all.Servers = append(all.Servers, raft.Server{ID: raft.ServerID(name), Address: raft.ServerAddress(name)})
 	}
 	if err := servers[0].BootstrapCluster(all).Error(); err != nil {
 		t.Fatal(err)

@@ -20,6 +20,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
+	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -45,38 +47,28 @@ const newcomer = "d"
 
 // A Machine has what a server needs to start. Its stores outlast a restart.
 type Machine struct {
-	ID     string
-	Port   *simnet.Port
-	TLS    *raft.TransportTLS
+	simserver.Server
+	Port   *simnet.Port // the Stream
 	Config *raft.Config
-	Logger *slog.Logger
 
 	Store     *SyncedStore
 	Snapshots raft.SnapshotStore
 	Files     *simdisk.Sparse
 
 	node atomic.Pointer[raft.Raft] // nil while the server is down
-	stop func(context.Context) error
 }
 
 // A Setup is a way to run a server.
 type Setup struct {
-	Open  func(*testing.T, *Machine) (node *raft.Raft, stop func(context.Context) error, err error)
+	Open  func(*testing.T, *Machine) error
 	Joins bool // a new server asks to be added
 }
 
 // NewRaft is the set-up of a service that bootstraps its servers, and adds them, by itself.
 func NewRaft(connect func(*testing.T, *Machine) raft.Transport) Setup {
-	return Setup{Open: func(t *testing.T, m *Machine) (*raft.Raft, func(context.Context) error, error) {
-		r, err := raft.NewRaft(m.Config, new(rafttest.MockFSM), m.Store, m.Store, m.Snapshots, connect(t, m))
-		if err == nil && m.ID != newcomer && r.LastIndex() == 0 {
-			var all raft.Configuration
-			for _, id := range Founders {
-				all.Servers = append(all.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
-			}
-			err = r.BootstrapCluster(all).Error()
-		}
-		return r, func(context.Context) error { return r.Shutdown().Error() }, err
+	return Setup{Open: func(t *testing.T, m *Machine) error {
+		store := raftnode.Store{Log: m.Store, Stable: m.Store, Snapshots: m.Snapshots}
+		return m.OpenRaft(m.Config, new(rafttest.MockFSM), store, connect(t, m), Founders)
 	}}
 }
 
@@ -131,12 +123,12 @@ func (l *life) must(err error) {
 
 func (l *life) newMachine(id string, authority *certs.Authority) *Machine {
 	m := &Machine{
-		ID: id, Config: raft.DefaultConfig(), Logger: slog.New(slog.NewTextHandler(l, nil)).With("on", id),
-		Store: &SyncedStore{raft.NewInmemStore(), l.Sync}, Snapshots: raft.NewInmemSnapshotStore(), Files: simdisk.NewSparse(1 << 40),
+		Server: simserver.Server{ID: id, Logger: slog.New(slog.NewTextHandler(l, nil)).With("on", id)},
+		Config: raft.DefaultConfig(),
+		Store:  &SyncedStore{raft.NewInmemStore(), l.Sync}, Snapshots: raft.NewInmemSnapshotStore(), Files: simdisk.NewSparse(1 << 40),
 	}
 	syncLog := simdisk.DelayLog(m.Store.sync)
 	m.Files.BeforeSync = func(name string, _ int) { _ = syncLog(name) } // never fails
-	m.Config.LocalID, m.Config.Logger = raft.ServerID(id), raft.SlogLogger(m.Logger)
 	m.Config.HeartbeatTimeout *= l.Timeouts
 	m.Config.ElectionTimeout *= l.Timeouts
 	m.Config.LeaderLeaseTimeout *= l.Timeouts
@@ -154,17 +146,16 @@ func (l *life) newMachine(id string, authority *certs.Authority) *Machine {
 
 func (l *life) start(m *Machine) {
 	m.Port = l.network.Listen(m.ID)
-	node, stop, err := l.setup.Open(l.t, m)
-	l.must(err)
-	m.stop = stop
-	m.node.Store(node)
+	m.Stream = m.Port
+	l.must(l.setup.Open(l.t, m))
+	m.node.Store(m.Raft)
 }
 
 func (l *life) stop(m *Machine) {
 	if m.node.Swap(nil) == nil {
 		return
 	}
-	if err := errors.Join(m.stop(context.Background()), m.Port.Close()); err != nil {
+	if err := errors.Join(m.Close(context.Background()), m.Port.Close()); err != nil {
 		l.t.Errorf("stop %s: %v", m.ID, err)
 	}
 }

@@ -183,8 +183,7 @@ func (r *routine) callUntilSuccess(ctx context.Context, m *Machine) {
 
 func (r *routine) kill(m *Machine) {
 	r.dismissClients(m)
-	r.must(m.Port.Close())
-	_ = m.stop(r.shifts[m].ctx) // may fail, because it gets no time
+	m.Kill(func() {}) // The stores keep all that the server writes.
 	r.shifts[m].clients.Wait()
 	m.node.Store(nil)
 }
@@ -199,7 +198,7 @@ func (r *routine) losePower(m *Machine) {
 
 func (r *routine) stopGracefully(m *Machine) {
 	r.dismissClients(m)
-	r.must(m.stop(context.Background()))
+	r.must(m.Close(context.Background()))
 	r.must(m.Port.Close())
 	r.shifts[m].clients.Wait()
 	m.node.Store(nil)

@@ -119,7 +119,7 @@ func (s *Server) adminHandler() http.Handler {
 	switch p := s.process.Load(); {
 	case p == nil:
 	case p.host != nil && p.host.Err() == nil:
-		return &raftadmin.HostHandler{Host: p.host.Host}
+		return &raftadmin.HostHandler{Host: p.host}
 	case p.nodes[""] != nil && p.nodes[""].State() != raft.Shutdown:
 		return &raftadmin.Handler{Raft: p.nodes[""].Raft}
 	}
@@ -137,7 +137,7 @@ func (l *Lab) askHosts(v *Verdict) {
 		return
 	}
 	w := httptest.NewRecorder()
-	(&raftadmin.HostHandler{Host: l.Members[i].process.Load().host.Host}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/raft/hosts", nil))
+	(&raftadmin.HostHandler{Host: l.Members[i].process.Load().host}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/raft/hosts", nil))
 	var r struct {
 		Health  raftadmin.Health
 		Summary string

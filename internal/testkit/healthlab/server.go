@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -51,9 +52,10 @@ type Server struct {
 
 // process is a Server from one start until it stops.
 type process struct {
+	simserver.Server
 	ended chan struct{}
 	port  *simnet.Port
-	host  *simhost.Process
+	host  *raftgroups.Host
 	nodes map[string]*raftnode.Node
 	fsms  map[string]*tally
 }
@@ -99,6 +101,8 @@ func (s *Server) Start() {
 		return
 	}
 	p := &process{ended: make(chan struct{}), port: s.lab.Network.Listen(s.ID), nodes: map[string]*raftnode.Node{}, fsms: map[string]*tally{}}
+	p.ID, p.Stream, p.TLS = s.ID, line{p.port, s}, s.lab.tlsOf(s.certificate.Load)
+	p.Logger = s.lab.Logger.With("server", s.ID)
 	for _, group := range s.lab.groups {
 		p.fsms[group] = &tally{faults: &s.Faults, ended: p.ended}
 	}
@@ -126,30 +130,23 @@ func (s *Server) tune(c *raft.Config) {
 }
 
 func (s *Server) openSingle(p *process) error {
-	logger := s.lab.Logger.With("server", s.ID)
-	snapshots, err := s.openSnapshots(logger)
+	snapshots, err := s.openSnapshots(p.Logger)
 	if err != nil {
 		return err
 	}
 	private.WatchSpace(snapshots, vfs.SpaceWatch{Measure: s.measure, LimitsLog: true})
 	conf := raft.DefaultConfig()
 	s.tune(conf)
-	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: line{p.port, s}, MaxPool: 3, Timeout: 10 * time.Second, Logger: raft.SlogLogger(logger), TLS: s.lab.tlsOf(s.certificate.Load),
-	})
-	config := raftnode.Config{
-		ID: s.ID, Join: s.join, Transport: trans, Raft: conf, Logger: logger,
-		Store: raftnode.Store{Log: &store{s.store, &s.Faults, p.ended}, Snapshots: snapshots},
-	}
+	config := raftnode.Config{Join: s.join, Raft: conf}
+	config.Store = raftnode.Store{Log: &store{s.store, &s.Faults, p.ended}, Snapshots: snapshots}
 	if s.hasDefaultLog {
 		config.Dir, config.Store.Log, config.ScrubInterval = s.dir, nil, Lasting/2
 	}
-	node, err := raftnode.Open(config, p.fsms[""])
-	if err != nil {
-		return errors.Join(err, trans.Close())
+	node, err := p.OpenNode(config, p.fsms[""])
+	if err == nil {
+		p.nodes[""] = node
 	}
-	p.nodes[""] = node
-	return nil
+	return err
 }
 
 // openSnapshots opens the snapshot store of a single server. A store on a smallDisk logs nothing,
@@ -167,18 +164,16 @@ func (s *Server) openSnapshots(logger *slog.Logger) (*raft.FileSnapshotStore, er
 	return snapshots.(*raft.FileSnapshotStore), nil
 }
 
-func (s *Server) openHost(p *process) error {
+func (s *Server) openHost(p *process) (err error) {
 	if s.hangsWrites.Load() {
 		return errors.New("the start would hang in the first sync of the shared log")
 	}
-	host, err := simhost.Start(raftgroups.Config{
-		ID: s.ID, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
+	p.host, err = simhost.Open(&p.Server, raftgroups.Config{
 		Silence: time.Second + s.extraSilence, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
-	}, s.hostDisk(s.files, p.ended))
+	}, s.hostDisk(s.files, p.ended).FS())
 	if err != nil {
 		return err
 	}
-	p.host = host
 	for _, group := range s.lab.groups {
 		var node *raftnode.Node
 		switch {
@@ -203,17 +198,9 @@ func (s *Server) Stop() {
 	if p == nil {
 		return
 	}
-	p.port.Close()
-	close(p.ended)
+	p.Kill(func() { close(p.ended) })
 	if p.host != nil {
-		p.host.Kill()
 		s.files = s.files.Restart()
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	for _, n := range p.nodes {
-		_ = n.Shutdown(ctx) // reports a write that was hanging
 	}
 }
 

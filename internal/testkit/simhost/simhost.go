@@ -4,36 +4,55 @@
 package simhost
 
 import (
-	"context"
+	"slices"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simserver"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// Process is a host from one start until it stops.
-type Process struct {
-	*raftgroups.Host
-	disk   *simdisk.Disk
-	stream raft.StreamLayer
-}
-
-// Start opens a host in [simdisk.Dir], and none of its groups. config must have a Stream.
-func Start(config raftgroups.Config, disk *simdisk.Disk) (*Process, error) {
+// Open starts a server as a host in [simdisk.Dir], without opening any of its groups.
+func Open(s *simserver.Server, config raftgroups.Config, files vfs.FS) (*raftgroups.Host, error) {
+	config.ID, config.Stream, config.TLS, config.Logger = s.ID, s.Stream, s.TLS, s.Logger
 	config.Dir = simdisk.Dir
-	host, err := private.OpenHost(config, disk.FS())
+	opened, err := private.OpenHost(config, files)
 	if err != nil {
 		return nil, err
 	}
-	return &Process{host.(*raftgroups.Host), disk, config.Stream}, nil
+	host := opened.(*raftgroups.Host)
+	s.Shutdown = host.Close
+	return host, nil
 }
 
-// Kill takes the disk and the port from the process, and then ends it.
-func (p *Process) Kill() {
-	p.disk.Detach()
-	p.stream.Close()
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	_ = p.Close(ctx) // fails, because the disk is detached
+// OpenGroup opens a group on the server's host, which joins it unless it is among the founders.
+func OpenGroup(s *simserver.Server, host *raftgroups.Host, group string, fsm raft.FSM,
+	founders []string) error {
+	open := host.Join
+	if slices.Contains(founders, s.ID) {
+		open = host.Open
+	}
+	node, err := open(group, fsm, founders...)
+	if err == nil {
+		s.Raft = node.Raft
+	}
+	return err
+}
+
+// Process is a host on a [simdisk.Disk], from one start until it stops.
+type Process struct {
+	*raftgroups.Host
+	Kill func() // takes the port and the disk from the process, and then ends it
+}
+
+// Start calls Open for the server that config describes. config must have a Stream.
+func Start(config raftgroups.Config, disk *simdisk.Disk) (*Process, error) {
+	s := &simserver.Server{ID: config.ID, Stream: config.Stream, TLS: config.TLS, Logger: config.Logger}
+	host, err := Open(s, config, disk.FS())
+	if err != nil {
+		return nil, err
+	}
+	return &Process{host, func() { s.Kill(func() { disk.Detach() }) }}, nil
 }
