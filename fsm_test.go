@@ -659,6 +659,7 @@ func TestFSMOwnsItsEntries(t *testing.T) {
 	for _, fsm := range []FSM{&wastefulFSM{}, &wastefulBatches{}} {
 		disk := newSimDisk()
 		f := newFSMRunner(fsm, disk, disk)
+		f.gate.Indexes = func() (applied, last uint64) { return 0, 0 }
 		f.logger, f.maxBatch, f.protocol = nullLogger, 64, 3
 		var futures []*logFuture
 		var entries []*Log

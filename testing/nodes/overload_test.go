@@ -137,6 +137,14 @@ func withPause(d time.Duration) func(uint64) time.Duration {
 	}
 }
 
+// slowAtFirst makes each call take a second until the bubble's eighth second, and then no time.
+func slowAtFirst(uint64) time.Duration {
+	if time.Now().Before(time.Date(2000, 1, 1, 0, 0, 8, 0, time.UTC)) {
+		return time.Second
+	}
+	return 0
+}
+
 type costlyFSM struct {
 	*journal
 	cost func(index uint64) time.Duration
@@ -205,7 +213,7 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 }
 
 // The FSM applies 100 commands a second. However many more the callers of Propose want, it gets at
-// most two seconds of work, and calls succeed at over half of its rate, on all nearby servers.
+// most two seconds of work, and calls succeed at over half of its rate, on all servers.
 func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	const ms = time.Millisecond
 	for name, r := range map[string]rush{
@@ -222,7 +230,7 @@ func TestProposeStaysLevelUnderOverload(t *testing.T) {
 			for _, rate := range res.perSecond {
 				sum += rate
 			}
-			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) == 0 && r.latency == 0 {
+			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) == 0 {
 				t.Errorf("%d entries have waited for the FSM, and the servers had %v successes a second", res.backlog, res.perSecond)
 			}
 			if r.timeout == time.Hour && res.lastFailure > 0 {
@@ -245,6 +253,7 @@ func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
 		"costly batches":               {rush{servers: 1, callers: 64, timeout: time.Second, cost: each(300 * ms), batches: true}, 0, 100},
 		"very costly batches":          {rush{servers: 1, callers: 400, timeout: time.Hour, cost: each(1500 * ms), batches: true}, 0, 32},
 		"a cold distant server":        {rush{servers: 1, callers: 300, timeout: 400 * ms, cost: each(0), latency: 40 * ms}, 0, 1000},
+		"a slow phase":                 {rush{servers: 1, callers: 100, period: time.Second, timeout: 500 * ms, cost: slowAtFirst, batches: true, latency: 40 * ms}, 9 * time.Second, 95},
 		"a pause":                      {rush{servers: 1, callers: 50, timeout: time.Second, cost: withPause(0), latency: 20 * ms}, 6 * time.Second, 300},
 		"a pause amid costly batches":  {rush{servers: 1, callers: 100, period: time.Second, timeout: 700 * ms, cost: withPause(300 * ms), batches: true}, 9 * time.Second, 95},
 		"a pause amid short deadlines": {rush{servers: 1, callers: 500, period: time.Second, timeout: 100 * ms, cost: withPause(40 * ms), batches: true}, 9 * time.Second, 490},

@@ -20,25 +20,24 @@ const (
 	// A call passes only if it has this multiple of the time that the FSM needs to reach it.
 	margin = 1.25
 
-	// averagedCalls is about how many calls the server's share of the FSM rests on.
-	averagedCalls = 32
+	// rivals is how many servers are taken to fill the room before the FSM at the same moment.
+	rivals = 3
 )
 
 // Gate holds back one server's calls of Propose while its FSM is overloaded. Each call waits for
 // that FSM, so the gate needs no word from the leader. Any goroutine may use it.
 //
-// The gate stands open until a call has missed its deadline behind the FSM, or has found maxWork
-// before it. An estimate alone would also fail healthy loads, so the first burst passes whole.
+// The gate stands open until a call has missed its deadline behind the FSM, or the FSM is maxWork
+// behind. An estimate alone would also fail healthy loads, so the first burst passes whole.
 //
 // From then on, calls pass in order while the FSM has less than maxWork. One that it would not reach
-// in time steps aside, and passes only if there turns out to be time after all. The work is the calls
-// in flight, and as many of other servers as have come with the recent ones, at the FSM's full speed.
-// The calls' own latency would be no measure: it includes the network and half-empty batches, so a
-// gate that went by it would keep itself closed. The gate opens again when no call has suffered or
-// been held for maxWork.
+// in time steps aside, and passes only if there turns out to be time after all. The work is the
+// present backlog at the FSM's full speed, and a batch counts as full. The calls' own latency would be
+// no measure: it includes the network and half-empty batches, so a gate that went by it would keep
+// itself closed. The gate opens again when no call has suffered or been held for maxWork.
 type Gate struct {
-	Applied *atomic.Uint64 // the FSM's applied index
-	Batch   int            // the most commands that the FSM takes at once
+	Indexes func() (applied, last uint64) // of the FSM and the log
+	Batch   int                           // the most commands that the FSM takes at once
 
 	isBypassed atomic.Bool
 
@@ -46,32 +45,19 @@ type Gate struct {
 	speed     speed
 	troubleAt time.Time // zero while the gate is open
 
-	inside    int // the calls that have passed and keep their places
-	abandoned int // those of them whose callers have gone
-	recent    sums
+	inside    int    // the calls that have passed and keep their places
+	abandoned int    // those of them whose callers have gone
+	expected  uint64 // the log's last index once the calls inside are in it
 
 	line  list.List // of *waiter, the oldest first
 	aside list.List // the newest first, since it has the most time left
 }
 
-// sums describe the recent calls, each weighted by how recent it is.
-type sums struct {
-	calls   float64
-	places  float64 // how many calls were inside when a call had passed
-	applied float64 // how many entries the FSM then applied until the call ended
-}
-
-// A Pass records the moment at which a call has passed the gate.
-type Pass struct {
-	applied uint64
-	place   int
-}
-
 // A waiter is a call that is held back.
 type waiter struct {
 	deadline time.Time // zero if there is none
-	passed   chan Pass
-	in       *list.List
+	passed   chan struct{}
+	in       *list.List // nil once the call has passed
 	element  *list.Element
 }
 
@@ -79,14 +65,18 @@ type waiter struct {
 func (g *Gate) BeginChunk(entries int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.speed.begin(time.Now(), entries)
+	g.speed.begin(time.Now(), max(entries, g.Batch))
 }
 
 // EndChunk records that the FSM is done with those entries.
 func (g *Gate) EndChunk() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.speed.end(time.Now())
+	now := time.Now()
+	g.speed.end(now)
+	if applied, last := g.Indexes(); float64(above(applied, last))*g.speed.average() > maxWork.Seconds() {
+		g.troubleAt = now
+	}
 	g.admit()
 }
 
@@ -101,133 +91,104 @@ func (g *Gate) Bypass(isOn bool) {
 }
 
 // Enter waits until a call may pass, and returns false if ctx is done or stopping is closed first.
-// A call that has passed must end with Succeed, Fail or Abandon.
-func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (Pass, bool) {
-	pass, w := g.arrive(ctx)
+// A call that has passed must end with Leave or Abandon.
+func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) bool {
+	w := g.arrive(ctx)
 	if w == nil {
-		return pass, true
+		return true
 	}
 	select {
-	case pass := <-w.passed:
-		return pass, true
+	case <-w.passed:
+		return true
 	case <-ctx.Done():
 	case <-stopping:
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(w.passed) > 0 {
+	if w.in == nil {
 		g.inside--
 	} else {
 		w.in.Remove(w.element)
 	}
-	g.noteTrouble()
+	g.troubleAt = time.Now()
 	g.admit()
-	return Pass{}, false
+	return false
 }
 
 // arrive lets a call pass, or returns its waiter.
-func (g *Gate) arrive(ctx context.Context) (Pass, *waiter) {
+func (g *Gate) arrive(ctx context.Context) *waiter {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if !g.troubleAt.IsZero() && g.abandoned+g.line.Len()+g.aside.Len() == 0 && time.Since(g.troubleAt) > maxWork {
+		g.troubleAt = time.Time{}
+	}
 	if g.troubleAt.IsZero() {
-		return g.pass(), nil
+		g.inside++
+		return nil
 	}
 	now := time.Now()
-	if g.abandoned+g.line.Len()+g.aside.Len() == 0 && now.Sub(g.troubleAt) > maxWork {
-		g.troubleAt = time.Time{}
-		return g.pass(), nil
-	}
 	deadline, _ := ctx.Deadline()
-	if cost := g.speed.cost(now, g.Batch); g.line.Len() == 0 && g.hasRoom(cost) && g.isInTime(cost, now, deadline) {
-		return g.pass(), nil
+	if work := g.work(now); g.line.Len() == 0 && g.hasRoom(work) && g.isInTime(work, now, deadline) {
+		g.pass()
+		return nil
 	}
-	w := &waiter{deadline: deadline, passed: make(chan Pass, 1), in: &g.line}
+	w := &waiter{deadline: deadline, passed: make(chan struct{}), in: &g.line}
 	w.element = g.line.PushBack(w)
 	g.admit()
-	return Pass{}, w
+	return w
 }
 
-func (g *Gate) pass() Pass {
+func (g *Gate) pass() {
 	g.inside++
-	return Pass{g.Applied.Load(), g.inside}
+	g.expected++
 }
 
-func (g *Gate) noteTrouble() {
-	if g.troubleAt.IsZero() {
-		g.speed.quickest = 0 // the FSM may have turned slow
-	}
-	g.troubleAt = time.Now()
-}
-
-// record adds a call whose entry is at most at index to the recent ones. It reports whether the call
-// had more than maxWork before it.
-func (g *Gate) record(p Pass, index uint64) bool {
-	const kept = 1 - 1.0/averagedCalls
-	r, entries := g.recent, float64(above(p.applied, index))
-	g.recent = sums{kept*r.calls + 1, kept*r.places + float64(p.place), kept*r.applied + entries}
-	return entries*g.speed.costIn(g.speed.average, g.Batch) > maxWork.Seconds()
-}
-
-// Succeed ends a call whose command the FSM has applied.
-func (g *Gate) Succeed(p Pass) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.record(p, g.Applied.Load()) {
-		g.noteTrouble()
-	}
-	g.inside--
-	g.admit()
-}
-
-// Fail ends a call whose failure says nothing about the FSM.
-func (g *Gate) Fail() {
+// Leave ends a call, unless it is abandoned.
+func (g *Gate) Leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inside--
 	g.admit()
 }
 
-// Abandon ends a call whose caller has given up while the FSM was behind the commit index. The
-// command keeps its place until release is called, which should be when the FSM has reached that index.
-func (g *Gate) Abandon(p Pass, commit uint64, hasMissedDeadline bool) (release func()) {
+// Abandon ends a call whose caller has given up while the FSM was behind. The command keeps its
+// place until release is called, which should be when the FSM has got past it.
+func (g *Gate) Abandon(hasMissedDeadline bool) (release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	isTrouble := g.record(p, commit) || hasMissedDeadline
-	if isTrouble {
-		g.noteTrouble()
-	}
 	g.abandoned++
+	if hasMissedDeadline {
+		g.troubleAt = time.Now()
+	}
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.inside, g.abandoned = g.inside-1, g.abandoned-1
-		if isTrouble {
-			g.noteTrouble()
+		if hasMissedDeadline {
+			g.troubleAt = time.Now()
 		}
 		g.admit()
 	}
 }
 
-// ahead returns how many entries the FSM would apply before the next call, with a margin.
-func (g *Gate) ahead() float64 {
-	ofAllServers := 1.0
-	if g.recent.applied > g.recent.places {
-		ofAllServers = g.recent.applied / g.recent.places
-	}
-	return margin * ofAllServers * float64(g.inside)
+// work returns the seconds that the FSM needs before it reaches one more call, with a margin. The
+// calls that are not in the log yet count for the other servers too, which see the same room.
+func (g *Gate) work(now time.Time) float64 {
+	applied, last := g.Indexes()
+	unlogged := min(above(last, g.expected), g.inside)
+	g.expected = last + uint64(unlogged)
+	return margin * float64(max(g.inside, above(applied, last)+rivals*unlogged)) * g.speed.cost(now)
 }
 
-// hasRoom reports whether maxWork allows one more call, if a command costs so many seconds.
-func (g *Gate) hasRoom(cost float64) bool {
-	lacksShare := g.inside < leastBatches*g.Batch || float64(g.inside)*cost < leastShare.Seconds()
-	return g.isBypassed.Load() || lacksShare || g.ahead()*cost <= maxWork.Seconds()
+// hasRoom reports whether maxWork allows one more call.
+func (g *Gate) hasRoom(work float64) bool {
+	lacksShare := g.inside < leastBatches*g.Batch || float64(g.inside)*g.speed.average() < leastShare.Seconds()
+	return g.isBypassed.Load() || lacksShare || work <= maxWork.Seconds()
 }
 
-// isInTime reports whether a call would meet its deadline. Even if few of this server's calls are
-// inside, it waits for as many entries as the recent ones did. A lone call finds out if that holds.
-func (g *Gate) isInTime(cost float64, now, deadline time.Time) bool {
-	usual := g.recent.applied / max(g.recent.calls, 1)
-	return g.isBypassed.Load() || deadline.IsZero() || g.inside == 0 || max(g.ahead(), usual)*cost <= deadline.Sub(now).Seconds()
+// isInTime reports whether a call would meet its deadline. A lone call may always try.
+func (g *Gate) isInTime(work float64, now, deadline time.Time) bool {
+	return g.isBypassed.Load() || deadline.IsZero() || g.inside == 0 || work <= deadline.Sub(now).Seconds()
 }
 
 // admit lets waiting calls pass while there is room: first the line, then those that stepped aside.
@@ -236,16 +197,17 @@ func (g *Gate) admit() {
 		return
 	}
 	now := time.Now()
-	for cost := g.speed.cost(now, g.Batch); g.line.Len()+g.aside.Len() > 0 && g.hasRoom(cost); {
+	for work := g.work(now); g.line.Len()+g.aside.Len() > 0 && g.hasRoom(work); work = g.work(now) {
 		next := g.line.Front()
 		if next == nil {
 			next = g.aside.Front()
 		}
 		switch w := next.Value.(*waiter); {
-		case g.isInTime(cost, now, w.deadline):
+		case g.isInTime(work, now, w.deadline):
 			w.in.Remove(next)
-			w.passed <- g.pass()
-			g.troubleAt = now
+			w.in, g.troubleAt = nil, now
+			g.pass()
+			close(w.passed)
 		case w.in == &g.line:
 			g.line.Remove(next)
 			w.in, w.element = &g.aside, g.aside.PushFront(w)
