@@ -1,6 +1,7 @@
 package raftgroups
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -35,7 +36,23 @@ func TestHostIsFoundAfterItsNameLedElsewhere(t *testing.T) {
 	}
 }
 
-// Refusals are ordinary on the right host. They cost no connection and no election.
+// A namesake's empty group joins ours, while it refuses the others.
+func TestHostIsFoundAfterAnEmptyNamesake(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups, other := c.found(3, abc...), newCluster(c.T)
+		other.start("c")
+		other.open("c", groups[0], "c")
+		c.kill("c")
+		stop := c.relay("c", other)
+		time.Sleep(30 * time.Second)
+		stop()
+		c.start("c")
+		c.write("c", time.Minute, groups...)
+	})
+}
+
+// Refusals are ordinary on the right host. They cost no election, and no connection unless they
+// begin with it; such a connection is replaced ever more rarely.
 func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 	for name, refuse := range map[string]func(c *cluster, group string){
 		"absent": func(c *cluster, group string) { c.stop(group, "c") },
@@ -45,26 +62,29 @@ func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 			c.write("c", time.Minute, group)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			virtual(t, func(c *cluster) {
-				groups := c.found(2, abc...)
-				healthy, refusing := groups[0], groups[1]
-				c.lead("a", healthy)
-				c.lead("a", refusing)
-				refuse(c, refusing)
-				time.Sleep(time.Minute)
-				dials, term := c.dials.Load(), c.hosts["a"].Node(healthy).CurrentTerm()
-				for range 20 {
-					c.write("a", time.Second, refusing)
-					time.Sleep(15 * time.Second)
-				}
-				if more := c.dials.Load() - dials; more > 0 {
-					c.Errorf("the hosts have dialed %d times", more)
-				}
-				if now := c.hosts["a"].Node(healthy).CurrentTerm(); now != term {
-					c.Errorf("the term of the healthy group went from %d to %d", term, now)
-				}
+		for delay, mostDials := range map[time.Duration]int64{0: 6, time.Minute: 0} {
+			t.Run(fmt.Sprint(name, " after ", delay), func(t *testing.T) {
+				virtual(t, func(c *cluster) {
+					groups := c.found(2, abc...)
+					healthy, refusing := groups[0], groups[1]
+					c.lead("a", healthy)
+					c.lead("a", refusing)
+					time.Sleep(delay)
+					refuse(c, refusing)
+					time.Sleep(time.Minute)
+					dials, term := c.dials.Load(), c.hosts["a"].Node(healthy).CurrentTerm()
+					for range 20 {
+						c.write("a", time.Second, refusing)
+						time.Sleep(15 * time.Second)
+					}
+					if more := c.dials.Load() - dials; more > mostDials {
+						c.Errorf("the hosts have dialed %d times", more)
+					}
+					if now := c.hosts["a"].Node(healthy).CurrentTerm(); now != term {
+						c.Errorf("the term of the healthy group went from %d to %d", term, now)
+					}
+				})
 			})
-		})
+		}
 	}
 }
