@@ -760,6 +760,8 @@ type fsmRunner struct {
 	pending []*logFuture
 }
 
+type digestTask struct{}
+
 func newFSMRunner(fsm FSM, logs LogStore, snaps SnapshotStore) *fsmRunner {
 	f := &fsmRunner{fsm: fsm, logs: logs, snaps: snaps, tasks: make(chan any, 1)}
 	f.unfinishedSnapshots.store = snaps
@@ -1159,6 +1161,44 @@ func (f *fsmRunner) snapshot() fsmSnapshotEvent {
 	return fsmSnapshotEvent{state: state, id: f.last}
 }
 
+// pin limits a compaction from the last compacted entry to the index `to`, so that the compaction
+// removes no entry that a DurableFSM would need after a crash. At most pinBudget extra entries are
+// kept, so that an FSM that never syncs cannot fill the disk; after a crash that FSM is restored
+// from a snapshot.
+func (f *fsmRunner) pin(floor, to uint64) uint64 {
+	if needed := max(f.held.Load(), floor); needed < to && to-needed < pinBudget {
+		return needed
+	}
+	return to
+}
+
+// askDurable asks a DurableFSM for the last index that it has on disk, and records that index so
+// that compaction spares the later entries. It reports whether the FSM is a DurableFSM with a
+// non-empty state.
+func (f *fsmRunner) askDurable() bool {
+	if f.durable == nil {
+		return false
+	}
+	held, err := lastDurable(f.durable)
+	if err != nil {
+		if f.lastDurableErr.Swap(&err) == nil {
+			f.logger.Error("the FSM's LastDurable has failed, so the log is not compacted further", "error", err)
+		}
+		return false
+	}
+	f.lastDurableErr.Store(nil)
+	f.held.Store(held.index)
+	return held.index > 0
+}
+
+// appliedIndex is the last index that the FSM has applied.
+func (s *shared) appliedIndex() uint64 {
+	if s == nil {
+		return 0
+	}
+	return s.fsm.applied.Load()
+}
+
 // --- Halting
 //
 // This section handles a state machine that cannot continue, because it has returned Halt or has
@@ -1174,8 +1214,6 @@ func errorForCallers(err error) error {
 	}
 	return err
 }
-
-type digestTask struct{}
 
 // namePanic must be deferred. It catches a panic of the FSM, logs it, and panics again with the
 // server's ID, group and current task added. task is one of the runner's tasks, a digestTask, or
@@ -1214,12 +1252,4 @@ func (c *Config) fullName() string {
 		return fmt.Sprintf("server %q", c.LocalID)
 	}
 	return fmt.Sprintf("server %q in group %q", c.LocalID, c.Group)
-}
-
-// appliedIndex is the last index that the FSM has applied.
-func (s *shared) appliedIndex() uint64 {
-	if s == nil {
-		return 0
-	}
-	return s.fsm.applied.Load()
 }

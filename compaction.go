@@ -646,6 +646,22 @@ func (s *shared) closeSink(sink SnapshotSink, known logbase.Record, e *snapshotC
 	}
 }
 
+// snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
+// makes it visible in the store.
+type snapshotClosedEvent struct {
+	snapshot string
+	id       entryID
+	err      error
+	isBroken bool // the snapshot is listed, but the disk failed and a reboot may lose it
+	done     func(snapshot string, err error)
+
+	isListed    bool // the store lists a snapshot with that last entry
+	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
+
+	// unlisted is not nil if a custom store opens the snapshot, but does not list it.
+	unlisted *firstReader
+}
+
 // handleSnapshotClosed records a newly stored snapshot, and calls e.done when that write has ended.
 //
 // If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start

@@ -800,36 +800,6 @@ func (n *node) endLoss() {
 	}
 }
 
-// pin limits a compaction from the last compacted entry to the index `to`, so that the compaction
-// removes no entry that a DurableFSM would need after a crash. At most pinBudget extra entries are
-// kept, so that an FSM that never syncs cannot fill the disk; after a crash that FSM is restored
-// from a snapshot.
-func (f *fsmRunner) pin(floor, to uint64) uint64 {
-	if needed := max(f.held.Load(), floor); needed < to && to-needed < pinBudget {
-		return needed
-	}
-	return to
-}
-
-// askDurable asks a DurableFSM for the last index that it has on disk, and records that index so
-// that compaction spares the later entries. It reports whether the FSM is a DurableFSM with a
-// non-empty state.
-func (f *fsmRunner) askDurable() bool {
-	if f.durable == nil {
-		return false
-	}
-	held, err := lastDurable(f.durable)
-	if err != nil {
-		if f.lastDurableErr.Swap(&err) == nil {
-			f.logger.Error("the FSM's LastDurable has failed, so the log is not compacted further", "error", err)
-		}
-		return false
-	}
-	f.lastDurableErr.Store(nil)
-	f.held.Store(held.index)
-	return held.index > 0
-}
-
 // bootstrap makes a configuration the first entry of an empty log.
 func (n *node) bootstrap(c *bootstrapCall) {
 	if !c.configuration.isVoter(n.localID) {

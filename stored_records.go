@@ -174,22 +174,6 @@ func (u *snapshotRecord) differsFrom(other snapshotRecord) bool {
 	return differsOnFSM || !slices.Equal(u.linesOfFaults(), other.linesOfFaults())
 }
 
-// snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
-// makes it visible in the store.
-type snapshotClosedEvent struct {
-	snapshot string
-	id       entryID
-	err      error
-	isBroken bool // the snapshot is listed, but the disk failed and a reboot may lose it
-	done     func(snapshot string, err error)
-
-	isListed    bool // the store lists a snapshot with that last entry
-	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
-
-	// unlisted is not nil if a custom store opens the snapshot, but does not list it.
-	unlisted *firstReader
-}
-
 // --- Keeping the old snapshots until the FSM has accepted the new one
 
 // The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
@@ -554,6 +538,11 @@ func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
 	return last.term < m.term
 }
 
+// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
+// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
+// StableStore's key UnrestoredSnapshot.
+const followedLeaderFormat = "followed %d %d@%d %t"
+
 // String returns the record as the line of text that is kept in the StableStore.
 func (m followedLeader) String() string {
 	return fmt.Sprintf(followedLeaderFormat, m.term, m.knownSnapshot.index, m.knownSnapshot.term, m.isSnapshotNewlyReceived)
@@ -628,11 +617,6 @@ func readVersions(s StableStore, conf *Config) (minimum, required uint64, err er
 type admissions string
 
 // --- Helpers
-
-// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
-// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
-// StableStore's key UnrestoredSnapshot.
-const followedLeaderFormat = "followed %d %d@%d %t"
 
 // last returns the entry of each server's last admission.
 func (a admissions) last() map[ServerID]entryID {
