@@ -1199,7 +1199,7 @@ func (s *shared) appliedIndex() uint64 {
 	return s.fsm.applied.Load()
 }
 
-// --- Halting
+// --- Halts and panics
 //
 // This section handles a state machine that cannot continue, because it has returned Halt or has
 // panicked.

@@ -800,6 +800,8 @@ func (n *node) endLoss() {
 	}
 }
 
+// --- Bootstrapping a running node
+
 // bootstrap makes a configuration the first entry of an empty log.
 func (n *node) bootstrap(c *bootstrapCall) {
 	if !c.configuration.isVoter(n.localID) {

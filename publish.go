@@ -19,7 +19,8 @@ import (
 // This file reports a server's state to the user. The main loop publishes the protocol state, so
 // that other goroutines can read it without waiting, and Status and Stats are built from that.
 // Status adds what the parts around a node know: the conditions of its transport, of its
-// Coordinator and of the package that has opened it.
+// Coordinator and of the package that has opened it. The file also delivers observations, and runs
+// a leader's job.
 
 // Stats returns facts about this node as text, for operators. It works in any state,
 // also after Shutdown. last_log_index is [Raft.LastIndex], and commit_index is [Raft.CommitIndex].
@@ -518,6 +519,8 @@ func (s *shared) addParts(status *Status) {
 	}
 	add(health.Misconfigured, s.checkSuffrage())
 }
+
+// --- Observers
 
 // notifier delivers a node's events to LeaderCh, Config.NotifyCh and the observers.
 type notifier struct{ *handoff.Hub[Observation] }

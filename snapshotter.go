@@ -959,6 +959,8 @@ func (s *snapshotLogQueue) runWaiting() {
 	}
 }
 
+// --- Opening snapshots for callers and peers
+
 // openWithRetries opens the snapshot that ends at id for a caller of the API. It waits for a custom
 // store that may be busy. It finds the snapshot even if the store has given it a new ID.
 func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {

@@ -15,8 +15,8 @@ import (
 )
 
 // This file has what a node keeps in its StableStore: the hard state (term and vote), the lease
-// promise, the record of snapshots, and what the guards remember. The keys and their encodings are
-// in internal/stablekeys.
+// promise, the record of snapshots, the admissions, the versions, and what the guards remember. The
+// keys and their encodings are in internal/stablekeys.
 
 // batchesOf returns the interface for writing several values to s atomically, and whether s has one
 // that is safe to use.
@@ -444,6 +444,8 @@ func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
 	return kept
 }
 
+// --- What the guards remember
+
 // historyRecord holds the facts about a forked history that must survive a restart (R39). The
 // StableStore holds them in the same record as the list of snapshots that the FSM has not restored
 // yet.
@@ -555,6 +557,8 @@ func parseFollowedLeader(line string) (m followedLeader, ok bool) {
 	return m, err == nil
 }
 
+// --- This server's admission, and its versions
+
 // admission is the persistent record of whether a server started with JoinCluster may take part in
 // the cluster.
 type admission = clusterid.Admission
@@ -615,8 +619,6 @@ func readVersions(s StableStore, conf *Config) (minimum, required uint64, err er
 // The line names the entry of the member's last such admission. The StableStore has these lines in
 // the historyRecord, and a leader sends them with its snapshot.
 type admissions string
-
-// --- Helpers
 
 // last returns the entry of each server's last admission.
 func (a admissions) last() map[ServerID]entryID {

@@ -23,6 +23,7 @@ import (
 
 // This file finds the snapshot that a stopped server's log continues, for a start, a recovery or a
 // tool. It gathers the facts from the stores, lets package logbase decide, and tries that choice.
+// It also opens snapshots, and tracks those whose Persist has not finished, for a running node too.
 
 // baseSearch is one such search.
 type baseSearch struct {

@@ -24,7 +24,8 @@ import (
 )
 
 // This file carries Propose and ReadIndex calls from a follower to the leader, and serves every
-// ForwardRequest that arrives. ask.go has the messages.
+// ForwardRequest that arrives. It also has the other calls that any server passes to the leader.
+// ask.go builds the messages.
 //
 // The follower's main loop sends all waiting commands as one batch, and the next batch after the
 // response, or a little later if it gathers its callers (pacing.Follower). Without a response it resends the
@@ -1049,6 +1050,8 @@ func (s *shared) awaitTermAfter(ctx context.Context, server Server, term uint64)
 		_ = sleepUnlessClosed(forwardPause, ctx.Done(), nil) // the loop's condition checks ctx
 	}
 }
+
+// --- Operators' calls on any server
 
 // MemberStatus returns the status of a cluster member, like [AskStatus] over this node's transport.
 // For this node's own ID it sends no request.

@@ -17,7 +17,7 @@ import (
 // This file emits the metrics that belong to no single event of the protocol; with_logging.go has
 // the others.
 
-// --- Gauges
+// --- Gauges and the periodic check
 //
 // This section records a server's status every ten seconds: as gauges for the metrics sink, and as
 // Samples.

@@ -1015,7 +1015,7 @@ func (a *autoTransfer) isOnlyDistant(p *peer) bool {
 // much can be taken for this fault. So can a transfer that is asked for within a second after all
 // links were repaired, and a server with a higher priority may then take the leadership back.
 
-// --- The leader
+// --- Lost packets: the leader
 
 // overtakes tells lost packets from a thin or crowded line. A queue delays all heartbeats, and keeps
 // their order. A lost packet delays one, and the next overtakes it at full speed.
@@ -1102,7 +1102,7 @@ func (a *autoTransfer) isStillLossy(p *peer) bool {
 	return p.server.ID == a.lossyLeader && !p.overtakes.haveEnded()
 }
 
-// --- The followers
+// --- Lost packets: the followers
 
 // testLinks tests the links to the other voters while the leader asks for that. It returns
 // TestsLinks if a majority, this node included, has passed. A node that is unwell makes no test:
