@@ -24,7 +24,7 @@ type IndexFuture interface {
 }
 
 // ApplyFuture is the pending result of a replicated command: its error, its log index and the FSM's
-// response.
+// response. A future that is kept holds the memory of up to 64 small commands.
 type ApplyFuture interface {
 	IndexFuture
 

@@ -69,8 +69,9 @@ type foundingState struct {
 // An empty server joins once more than half of the listed servers with data name the same leader.
 // If a former member or a server of another cluster prevents that, stop it, or take it off the list
 // and restart. A server that needs over a second to answer may not be counted, so keep the list of
-// a distant cluster free of old addresses. A member that was recovered by mistake outranks its
-// former cluster, unless that had removed it and answered during the recovery.
+// a distant cluster free of old addresses. If a member was recovered by mistake, the empty server
+// joins it instead of the former cluster. A removed server that was recovered while that cluster
+// answered counts as any other cluster, so take it off the list.
 //
 // Don't call [Raft.AddVoter] for such a server on a sole voter. If that voter restarts before it
 // has admitted the server, no leader is elected. If the new server has never had data, empty its
