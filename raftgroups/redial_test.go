@@ -2,6 +2,10 @@ package raftgroups
 
 import (
 	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -52,7 +56,7 @@ func TestHostIsFoundAfterAnEmptyNamesake(t *testing.T) {
 }
 
 // Refusals are ordinary on the right host. They cost no election, and no connection unless they
-// begin with it; such a connection is replaced ever more rarely.
+// begin with it; such a connection is replaced about once a minute.
 func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 	for name, refuse := range map[string]func(c *cluster, group string){
 		"absent": func(c *cluster, group string) { c.stop(group, "c") },
@@ -87,4 +91,55 @@ func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A connection whose first refusals have ended is sound. A new one might lead to a stranger.
+func TestEndedRefusalsDoNotCount(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.found(1, abc...)[0]
+		c.lead("a", group)
+		refuse := func() {
+			c.stop(group, "c")
+			c.write("a", time.Second, group)
+			time.Sleep(time.Second)
+			c.open("c", group, abc...)
+		}
+		refuse()
+		time.Sleep(3 * time.Minute)
+		dials := c.dials.Load()
+		refuse()
+		c.write("a", time.Second, group)
+		time.Sleep(time.Minute)
+		if more := c.dials.Load() - dials; more > 0 {
+			c.Errorf("the hosts have dialed %d times", more)
+		}
+	})
+}
+
+// The end of a replaced connection is no sign that the leader's host has died.
+func TestReplacedConnectionRaisesNoSuspicion(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		var suspicions atomic.Int64
+		c.config.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
+			Level: slog.LevelDebug,
+			ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+				if a.Key == slog.MessageKey && strings.HasPrefix(a.Value.String(), "no connection from the leader") {
+					suspicions.Add(1)
+				}
+				return a
+			},
+		}))
+		groups := c.found(2, abc...)
+		c.lead("a", groups[0])
+		c.lead("a", groups[1])
+		c.stop(groups[0], "c")
+		dials := c.dials.Load()
+		for range 20 {
+			c.write("a", time.Second, groups[0])
+			time.Sleep(15 * time.Second)
+		}
+		if more := c.dials.Load() - dials; more == 0 || suspicions.Load() > 0 {
+			c.Errorf("%d connections were replaced, and %d groups have suspected their leader", more, suspicions.Load())
+		}
+	})
 }
