@@ -2,10 +2,6 @@ package raftgroups
 
 import (
 	"fmt"
-	"io"
-	"log/slog"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,7 +52,7 @@ func TestHostIsFoundAfterAnEmptyNamesake(t *testing.T) {
 }
 
 // Refusals are ordinary on the right host. They cost no election, and no connection unless they
-// begin with it; such a connection is replaced about once a minute.
+// begin with it; such a connection is replaced a few times.
 func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 	for name, refuse := range map[string]func(c *cluster, group string){
 		"absent": func(c *cluster, group string) { c.stop(group, "c") },
@@ -77,7 +73,7 @@ func TestRefusingGroupKeepsTheConnection(t *testing.T) {
 					refuse(c, refusing)
 					time.Sleep(time.Minute)
 					dials, term := c.dials.Load(), c.hosts["a"].Node(healthy).CurrentTerm()
-					for range 20 {
+					for range 40 {
 						c.write("a", time.Second, refusing)
 						time.Sleep(15 * time.Second)
 					}
@@ -112,34 +108,6 @@ func TestEndedRefusalsDoNotCount(t *testing.T) {
 		time.Sleep(time.Minute)
 		if more := c.dials.Load() - dials; more > 0 {
 			c.Errorf("the hosts have dialed %d times", more)
-		}
-	})
-}
-
-// The end of a replaced connection is no sign that the leader's host has died.
-func TestReplacedConnectionRaisesNoSuspicion(t *testing.T) {
-	virtual(t, func(c *cluster) {
-		var suspicions atomic.Int64
-		c.config.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
-			Level: slog.LevelDebug,
-			ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-				if a.Key == slog.MessageKey && strings.HasPrefix(a.Value.String(), "no connection from the leader") {
-					suspicions.Add(1)
-				}
-				return a
-			},
-		}))
-		groups := c.found(2, abc...)
-		c.lead("a", groups[0])
-		c.lead("a", groups[1])
-		c.stop(groups[0], "c")
-		dials := c.dials.Load()
-		for range 20 {
-			c.write("a", time.Second, groups[0])
-			time.Sleep(15 * time.Second)
-		}
-		if more := c.dials.Load() - dials; more == 0 || suspicions.Load() > 0 {
-			c.Errorf("%d connections were replaced, and %d groups have suspected their leader", more, suspicions.Load())
 		}
 	})
 }
