@@ -103,7 +103,7 @@ func loggedPairs(node ast.Node, info *types.Info) (pairs []ast.Expr, reserved []
 			switch receiver := types.TypeString(info.TypeOf(selector.X), nil); {
 			case receiver == "*log/slog.Logger":
 				reserved = []string{slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey}
-			case strings.Contains(receiver, "failurelog."):
+			case strings.Contains(receiver, "internal/logging."):
 				reserved = []string{"failures", "lasting", "lasted"}
 			}
 		}
@@ -130,7 +130,7 @@ func isLogging(call *ast.CallExpr, info *types.Info) bool {
 		return false
 	}
 	receiver := types.TypeString(info.TypeOf(selector.X), nil)
-	return strings.HasSuffix(receiver, "hclog.Logger") || strings.Contains(receiver, "failurelog.")
+	return strings.HasSuffix(receiver, "hclog.Logger") || strings.Contains(receiver, "internal/logging.")
 }
 
 func isReadable(t types.Type) bool {

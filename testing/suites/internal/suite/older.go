@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/build"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,14 +53,14 @@ func BuildWithOlder(ctx context.Context, dir, library string, older map[string]s
 }
 
 // copyLibrary adds a library's root package to files, with the packages of its module that it needs.
-// For a package with assembly, which needs a real directory, the copy uses the program's own.
+// Assembly needs a real directory, so a package that has some is copied in its portable form.
 func copyLibrary(ctx context.Context, files map[string][]byte, dir, name, library string) error {
 	packages, err := listPackages(ctx, dir, library)
 	if err != nil {
 		return err
 	}
 	packages = slices.DeleteFunc(packages, func(p goPackage) bool {
-		return !strings.HasPrefix(p.ImportPath+"/", modulePath+"/") || len(p.SFiles) > 0
+		return !strings.HasPrefix(p.ImportPath+"/", modulePath+"/")
 	})
 	var renamed []string
 	for _, p := range packages {
@@ -66,15 +68,31 @@ func copyLibrary(ctx context.Context, files map[string][]byte, dir, name, librar
 	}
 	imports := strings.NewReplacer(renamed...)
 	for _, p := range packages {
+		if len(p.SFiles) > 0 {
+			if p.GoFiles, err = portableFiles(p.Dir); err != nil {
+				return err
+			}
+		}
 		for _, file := range p.GoFiles {
 			text, err := os.ReadFile(filepath.Join(p.Dir, file))
 			if err != nil {
 				return err
 			}
+			text = buildConstraint.ReplaceAll(text, nil) // the file has been chosen
 			files[filepath.Join(name, "raft", p.below(), file)] = []byte(imports.Replace(string(text)))
 		}
 	}
 	return nil
+}
+
+var buildConstraint = regexp.MustCompile(`(?m)^//go:build .*\n`)
+
+// portableFiles returns the Go files that a package has on a processor for which it has no assembly.
+func portableFiles(dir string) ([]string, error) {
+	portable := build.Default
+	portable.GOARCH = "riscv64"
+	p, err := portable.ImportDir(dir, 0)
+	return p.GoFiles, err
 }
 
 // goPackage is a result of go list.
