@@ -733,10 +733,10 @@ func TestSlowNetworkEndsOnceALeaderHasLasted(t *testing.T) {
 		{"no leader", "lost late 10s late", true},
 		{"leaders that soon fall", "lost late found 3s lost 4s found 3s lost late", true},
 		{"a leader that may yet fall", "lost late 10s late found 3s", true},
-		{"a leader that lasts", "lost late 10s late found 5s", false},
-		{"a later cut", "lost late 10s late found 5s lost", false},
+		{"a leader that lasts", "lost late 10s late found 10s", false},
+		{"a later cut", "lost late 10s late found 10s lost", false},
 		{"two repaired cuts", "lost late found 30s lost 5s late", false},
-		{"answers that arrive after the repair", "lost found 6s late 30s lost 5s late", false},
+		{"answers that arrive after the repair", "lost found 11s late 30s lost 5s late", false},
 		{"a network that turns slow", "1m lost late 10s late", true},
 	} {
 		r := staged(t, "cluster 3").node("n2").raft

@@ -461,7 +461,7 @@ func (t *telemetry) answeredLate(from ServerID, took time.Duration) {
 
 // lastingTimeouts is for how many heartbeat timeouts a leader must last to show that the timeouts
 // suit the network. A follower needs up to two to notice that its leader has stepped down.
-const lastingTimeouts = 5
+const lastingTimeouts = 10
 
 func (t *telemetry) hasLeaderLasted() bool {
 	return !t.leaderSince.IsZero() && t.env.now.Sub(t.leaderSince)/lastingTimeouts >= t.env.conf().HeartbeatTimeout
