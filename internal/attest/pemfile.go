@@ -15,7 +15,7 @@ import (
 // This file reads PEM files as people save and paste them. Package encoding/pem skips, in
 // silence, a block that is indented or follows a byte-order mark, and any block that is damaged.
 
-// Unusable is a part of every element of [File.Skipped].
+// Unusable is a part of every element of [PEMFile.Skipped].
 const Unusable = "the certificate can't be used"
 
 // PEMFile is the content of a PEM file.

@@ -12,7 +12,8 @@ import (
 // DecodePeer, which has no side effects. It is an ordinary encoded address, and is recognized by its
 // place in memory. Other transports just decode it.
 
-// A Check returns an error if a transport must not be used in a cluster with the server id at address.
+// A ReachCheck returns an error if a transport must not be used in a cluster with the server id at
+// address.
 type ReachCheck func(id, address string) error
 
 // questions maps the first byte of each open question to the *Check that takes its answer.

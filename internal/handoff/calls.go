@@ -27,7 +27,7 @@ var names = [...]string{
 	CallRead:          "a read from the stores",
 }
 
-// A Tracker counts the running calls. Its zero value is ready, and any goroutine may use it.
+// A CallTracker counts the running calls. Its zero value is ready, and any goroutine may use it.
 type CallTracker struct {
 	mu       sync.Mutex
 	running  [len(names)]int

@@ -12,12 +12,13 @@ import (
 // This file queues the events of a state machine that needs no goroutine of its own while it is
 // idle.
 
-// Mailbox is a queue of events, which at most one goroutine processes ("serves") at a time. A sender
-// that finds the box idle becomes responsible for it: the sender must either call [Box.Take] until
-// that returns nil, or call [Box.Leave] to hand the work to another goroutine. So every event is
-// taken, in the order of arrival, and an idle box costs no goroutine.
+// Mailbox is a queue of events, which at most one goroutine processes ("serves") at a time. A
+// sender that finds the box idle becomes responsible for it: the sender must either call
+// [Mailbox.Take] until that returns nil, or call [Mailbox.Leave] to hand the work to another
+// goroutine. So every event is taken, in the order of arrival, and an idle box costs no goroutine.
 //
-// A Box has no limit. Each sender either waits ([Box.Hand]) or bounds the number of its own events.
+// A Mailbox has no limit. Each sender either waits ([Mailbox.Hand]) or bounds the number of its own
+// events.
 type Mailbox struct {
 	// Summon starts another goroutine that takes and processes the queued events. It must not
 	// block.

@@ -8,7 +8,7 @@ import (
 )
 
 // This file lets package raftadmin open LMDB stores without depending on cgo. Package
-// raftmdb sets [Open] in every program that links it.
+// raftmdb sets [OpenLMDB] in every program that links it.
 
 // LMDBStore is an open LMDB store.
 type LMDBStore interface {
@@ -17,7 +17,7 @@ type LMDBStore interface {
 	io.Closer
 }
 
-// Open opens the store whose data.mdb is in dir. If readOnly is set, it creates and changes no
+// OpenLMDB opens the store whose data.mdb is in dir. If readOnly is set, it creates and changes no
 // file. Open is nil if the program does not link raftmdb.
 var OpenLMDB func(dir string, readOnly bool) (LMDBStore, error)
 

@@ -16,7 +16,7 @@ import (
 // This file watches whether the files of an open log, and the snapshot that the log
 // continues, keep their names. It creates nothing, because a missing directory may be a mount point.
 
-// Interval is the time between two checks.
+// WatchInterval is the time between two checks.
 const WatchInterval = 10 * time.Second
 
 // closePatience limits the wait of Close for a check that hangs.

@@ -21,7 +21,7 @@ const (
 
 var sumTable = crc32.MakeTable(crc32.Castagnoli)
 
-// AppendStored appends the encoding of e, see [Entry.Append], and its checksum.
+// AppendStored appends the encoding of e, see [LogEntry.Append], and its checksum.
 func (e *LogEntry[Type]) AppendStored(b []byte, newTime bool) []byte {
 	from := len(b)
 	b = e.Append(b, newTime)

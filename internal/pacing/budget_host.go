@@ -40,7 +40,7 @@ func NewBudget() *Budget {
 	return h
 }
 
-// Resize sets the size of the budget in bytes. A Destination that [Host.To] has already returned
+// Resize sets the size of the budget in bytes. A Destination that [Budget.To] has already returned
 // keeps its old limits.
 func (h *Budget) Resize(bytes int) {
 	h.mu.Lock()

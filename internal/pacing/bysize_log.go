@@ -5,7 +5,7 @@ import (
 	"sort"
 )
 
-// A Log knows how many bytes the ranges of a Raft log have. The Log keeps no size for each entry,
+// A LogSize knows how many bytes the ranges of a Raft log have. It keeps no size for each entry,
 // but the sums of pieces, and assumes that the entries of one piece are alike. Entries that were
 // never added count as unknown. The zero Log knows no entry.
 type LogSize struct {

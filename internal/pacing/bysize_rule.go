@@ -12,7 +12,7 @@ import (
 // for a byte of log, whatever the size of its state. The dissertation suggests a multiple of the
 // snapshot, but replaying a log is slower than restoring a snapshot of the same size.
 
-// A Rule has the limits within which bytes decide. The zero Rule stands for none.
+// A SnapshotRule has the limits within which bytes decide. The zero value stands for none.
 type SnapshotRule struct {
 	// Threshold and Trailing are the counts of entries that hold for a small state with small
 	// commands: the entries between two snapshots, and those that compaction keeps.

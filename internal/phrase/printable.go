@@ -14,8 +14,8 @@ import (
 // change the text direction, and invalid UTF-8.
 func PrintableLine[S ~string](s S) string { return escape(string(s), "") }
 
-// PrintableText is like [Line], but keeps newlines and tabs. Applied to the output of encoding/json, it
-// yields equivalent JSON.
+// PrintableText is like [PrintableLine], but keeps newlines and tabs. Applied to the output of
+// encoding/json, it yields equivalent JSON.
 func PrintableText(s string) string { return escape(s, "\n\t") }
 
 func escape(s, kept string) string {

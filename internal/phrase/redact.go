@@ -11,7 +11,7 @@ import (
 // where it enters this library, and replaced where an error becomes public or goes to another server.
 // Errors in between must wrap it with %w.
 
-// Notice stands for a private error.
+// RedactionNotice stands for a private error.
 const RedactionNotice = "the cause is in the server's log"
 
 // private is an error whose text only the service and its log may see.

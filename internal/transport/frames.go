@@ -10,7 +10,7 @@ import (
 
 // This file lets many goroutines send messages over one connection without blocking on the
 // connection. Each goroutine encodes its message into a [Frame] and puts the frame into the
-// connection's [Queue]. A single goroutine writes all queued frames together.
+// connection's [frameQueue]. A single goroutine writes all queued frames together.
 
 // Frame is one encoded message.
 type Frame struct {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// InFlight is the maximum number of unanswered requests in a pipeline.
+// LoopbackInFlight is the maximum number of unanswered requests in a pipeline.
 const LoopbackInFlight = 16
 
 // ErrCommandTimeout reports that the peer has not answered a request in time.

@@ -10,9 +10,9 @@ import (
 // then send a small message itself, which saves the cost of handing the message to a separate
 // writer goroutine.
 
-// noWaitWriter writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it
-// writes as many bytes as fit into the socket's send buffer, and keeps the rest in memory for a
-// later call. It is not safe for concurrent use.
+// noWaitWriter writes to a connection. Between [noWaitWriter.Hurry] and [noWaitWriter.Relax] it
+// never blocks: it writes as many bytes as fit into the socket's send buffer, and keeps the rest in
+// memory for a later call. It is not safe for concurrent use.
 //
 // After a failed write, the Writer sends nothing more. The peer may have a part of a message, and
 // would read further bytes as the rest of it.
