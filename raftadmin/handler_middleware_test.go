@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -306,6 +307,17 @@ func TestMountsInCommentsFitTheTutorial(t *testing.T) {
 			if _, pattern := mux.Handler(httptest.NewRequest(method, "/raft/x", nil)); pattern != method+" /raft/" {
 				t.Errorf("with the mount in %s, a %s is served by %q", file, method, pattern)
 			}
+		}
+	}
+}
+
+// The table marks a host's route as protected, but the route itself has to call Authorize.
+func TestProtectedRoutesOfAHostCallAuthorize(t *testing.T) {
+	host := soleHost(t, "g")
+	host.Authorize = func(*http.Request) error { return errors.New("not you") }
+	for _, name := range protectedRoutes(hostRoutes()) {
+		if w := request(host, "POST", "/raft/"+name, url.Values{"undo": {"h"}}); w.Code != http.StatusForbidden {
+			t.Errorf("%s answers %d %s, want 403", name, w.Code, w.Body)
 		}
 	}
 }

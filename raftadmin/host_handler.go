@@ -53,6 +53,7 @@ type HostHandler struct {
 	survey     sharedWork[hostsSurvey]
 }
 
+// hostRoutes returns the routes of a whole host. One that is not public must call authorizeAll itself.
 func hostRoutes() []route[*HostHandler] {
 	return []route[*HostHandler]{
 		{"", http.MethodGet, true, (*HostHandler).statusPage},
@@ -67,10 +68,12 @@ func hostRoutes() []route[*HostHandler] {
 // ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is
 // mounted.
 func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	protected := append(protectedRoutes(routes()), protectedRoutes(hostRoutes())...)
 	if _, isOfGroup := groupIn(r.URL.EscapedPath()); isOfGroup { // a group may be named like a route
 		h.serve(w, r)
-	} else if r, ok := correctSlash(w, r, protected); ok {
+		return
+	}
+	protected := append(protectedRoutes(routes()), protectedRoutes(hostRoutes())...)
+	if r, ok := correctSlash(w, r, protected); ok {
 		h.serve(w, r)
 	}
 }

@@ -186,7 +186,7 @@ func (g *Gate) hasRoom(work float64) bool {
 	return g.isBypassed.Load() || lacksShare || work <= maxWork.Seconds()
 }
 
-// isInTime reports whether a call would meet its deadline. A lone call may always try.
+// isInTime reports whether a call would meet its deadline. It may try if no other has a place.
 func (g *Gate) isInTime(work float64, now, deadline time.Time) bool {
 	return g.isBypassed.Load() || deadline.IsZero() || g.inside == 0 || work <= deadline.Sub(now).Seconds()
 }
