@@ -23,9 +23,6 @@ const (
 	// for its status. hashicorp/raft hangs up instead.
 	unknownRequestText = "which this version does not know"
 
-	// noHostText is in the previous release's words for hostcall.ErrNoHost.
-	noHostText = "too old for requests to a whole host"
-
 	outdatedText = "a release before" // in the Summary of a corrected report
 )
 
@@ -103,7 +100,7 @@ func (r *hostsReport) findOutdated() outdated {
 	old := outdated{}
 	for _, h := range r.Hosts {
 		works := func(g groupVerdict) bool { m := g.member(h.ID); return m != nil && !m.Lapses }
-		takesNoRequests := strings.Contains(h.Error, hostcall.ErrNoHost.Error()) || strings.Contains(h.Error, noHostText)
+		takesNoRequests := strings.Contains(h.Error, hostcall.ErrNoHost.Error())
 		if h.hasAnswered() && h.Release < previousRelease || takesNoRequests && slices.ContainsFunc(r.Groups, works) {
 			old[h.ID] = h.Release
 		}
