@@ -34,7 +34,7 @@ jobs:
           fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
-          go-version: ${{ matrix.go || '1.26' }}
+          go-version: ${{ matrix.go || '1.27' }}
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
@@ -82,7 +82,7 @@ jobs:
           fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - if: ${{ !matrix.root }}

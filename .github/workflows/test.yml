@@ -21,7 +21,7 @@ jobs:
           fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
@@ -38,7 +38,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: go test ./...
@@ -53,23 +53,8 @@ jobs:
           fetch-depth: 0 # The last release is built from its commit.
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends btrfs-progs
       - run: .ci/mounts
-
-  # The README promises this version of Go. The suites and the tools need a newer one.
-  oldest-go:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    env:
-      GOTOOLCHAIN: local
-    steps:
-      - uses: actions/checkout@v7
-      - uses: actions/setup-go@v7
-        with:
-          go-version: "1.25"
-          cache-dependency-path: "**/go.sum"
-      - run: .ci/run test slow
-      - run: for module in raftgrpc raftmdb examples/kv examples/grpc; do go test -C "$module" ./...; done

@@ -3,11 +3,11 @@
 //	go build -modfile upstream.mod ./peers/upstream
 module github.com/hashicorp/raft/bench/compare
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/hashicorp/go-hclog v1.6.3
-	github.com/hashicorp/raft v1.7.3
+	github.com/hashicorp/raft v1.7.3 // The peer that we compare with.
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	github.com/hashicorp/raft-wal v0.4.0
 )

@@ -1,20 +1,13 @@
 module github.com/hashicorp/raft/examples/kv
 
-go 1.25.0
-
-require (
-	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft/raftmdb v0.0.0
-)
+go 1.27.0
 
 // For the build tag grpc; without it none of these is downloaded.
 require (
+	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft/raftgrpc v0.0.0
-	golang.org/x/net v0.58.0 // indirect
-	golang.org/x/text v0.41.0 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
-	google.golang.org/grpc v1.83.2
-	google.golang.org/protobuf v1.36.11 // indirect
+	github.com/hashicorp/raft/raftmdb v0.0.0
+	google.golang.org/grpc v1.86.0
 )
 
 require (
@@ -27,8 +20,12 @@ require (
 	github.com/hashicorp/golang-lru v0.5.0 // indirect
 	github.com/mattn/go-colorable v0.1.12 // indirect
 	github.com/mattn/go-isatty v0.0.14 // indirect
-	go.etcd.io/bbolt v1.4.3 // indirect
-	golang.org/x/sys v0.47.0 // indirect
+	go.etcd.io/bbolt v1.5.1 // indirect
+	golang.org/x/net v0.60.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260921155816-b14227669459 // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
 )
 
 replace (

@@ -1,9 +1,9 @@
 module github.com/hashicorp/raft/testing/suites
 
-go 1.25.0
+go 1.27.0
 
 require (
-	github.com/hashicorp/raft v1.6.0
+	github.com/hashicorp/raft v1.6.0 // The peer that we compare with.
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 )
 

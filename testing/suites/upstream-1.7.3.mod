@@ -1,11 +1,11 @@
 module github.com/hashicorp/raft/testing/suites
 
-go 1.25.0
+go 1.27.0
 
 require (
-	github.com/armon/go-metrics v0.4.1
+	github.com/armon/go-metrics v0.4.1 // Later tags belong to the module hashicorp/go-metrics.
 	github.com/hashicorp/go-hclog v1.6.3
-	github.com/hashicorp/raft v1.7.3
+	github.com/hashicorp/raft v1.7.3 // The peer that we compare with.
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 )
 

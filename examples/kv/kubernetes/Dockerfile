@@ -1,7 +1,7 @@
 # This file builds the image that kv.yaml uses. Run this in the root of the repository:
 #
 #   docker build -f examples/kv/kubernetes/Dockerfile -t registry.example/kv:1 .
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 ENV CGO_ENABLED=0
 WORKDIR /src
 COPY . .

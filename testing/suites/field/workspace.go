@@ -35,7 +35,7 @@ func thisLibrary(root string) library {
 // The file pins go-metrics to v0.6.1, because raft-boltdb v2.3.1 does not build with v0.7.0.
 const workspace = `module field
 
-go 1.25.0
+go 1.27.0
 
 require (
 	%[1]s %[2]s

@@ -1,6 +1,6 @@
 module github.com/hashicorp/raft/bench/compare/peers/dragonboat
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/hashicorp/raft/bench/compare v0.0.0
@@ -41,10 +41,10 @@ require (
 	github.com/sean-/seed v0.0.0-20170313163322-e2103e2c3529 // indirect
 	github.com/valyala/fastrand v1.1.0 // indirect
 	github.com/valyala/histogram v1.2.0 // indirect
-	golang.org/x/crypto v0.55.0 // indirect
+	golang.org/x/crypto v0.57.0 // indirect
 	golang.org/x/exp v0.0.0-20220827204233-334a2380cb91 // indirect
-	golang.org/x/net v0.58.0 // indirect
-	golang.org/x/sys v0.47.0 // indirect
+	golang.org/x/net v0.60.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )
 
 replace github.com/hashicorp/raft/bench/compare => ../..
