@@ -220,7 +220,7 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	first, terms, _ := strings.Cut(log, ":")
 	var e Log
 	fmt.Sscan(first, &e.Index)
-	for _, term := range strings.Fields(terms) {
+	for term := range strings.FieldsSeq(terms) {
 		_, err := fmt.Sscan(term, &e.Term)
 		must(t, err)
 		e.Data = fmt.Appendf(nil, "command %d", e.Index)

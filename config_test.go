@@ -60,7 +60,7 @@ func change(t *testing.T, c *Config, description string) {
 	t.Helper()
 	description, _, _ = strings.Cut(description, " (")
 	description = strings.NewReplacer(" and ", ", ", " empty", "=").Replace(description)
-	for _, assignment := range strings.Split(description, ", ") {
+	for assignment := range strings.SplitSeq(description, ", ") {
 		name, value, _ := strings.Cut(assignment, "=")
 		field := reflect.ValueOf(c).Elem().FieldByName(name)
 		switch field.Interface().(type) {
@@ -145,7 +145,7 @@ func TestConfigLogger(t *testing.T) {
 // configOf parses a configuration. "a b- c~" means a voter a, a non-voter b and a staging server c,
 // at the addresses A, B and C. "a@X" puts server a at address X.
 func configOf(text string) (c Configuration) {
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		s := Server{Suffrage: Voter}
 		name, addr, moved := strings.Cut(word, "@")
 		switch {
@@ -311,16 +311,16 @@ func TestLongNamesAreRefused(t *testing.T) {
 			return ValidateConfig(conf)
 		},
 		"a header": func(name string) error {
-			return sent(&TimeoutNowRequest{RPCHeader: RPCHeader{ID: []byte(name)}}, rpcTimeoutNow)
+			return sent(&TimeoutNowRequest{ID: []byte(name)}, rpcTimeoutNow)
 		},
 		"a candidate": func(name string) error {
 			return sent(&RequestVoteRequest{Candidate: []byte(name)}, rpcRequestVote)
 		},
 		"another transport": func(name string) error {
-			return received(&RequestPreVoteRequest{RPCHeader: RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte(name)}, Term: 1})
+			return received(&RequestPreVoteRequest{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte(name), Term: 1})
 		},
 		"another transport, in the old field": func(name string) error {
-			return received(&RequestVoteRequest{RPCHeader: RPCHeader{ProtocolVersion: 3}, Candidate: []byte(name), Term: 1})
+			return received(&RequestVoteRequest{ProtocolVersion: 3, Candidate: []byte(name), Term: 1})
 		},
 	} {
 		if err := refusal(good); err != nil {
@@ -394,7 +394,7 @@ func TestConfigurations(t *testing.T) {
 		{"base 1 a, append 5 ab, append 9 abc, reset 20 3 abd", "3:abd"},
 	} {
 		var c configurations
-		for _, call := range strings.Split(tt.calls, ", ") {
+		for call := range strings.SplitSeq(tt.calls, ", ") {
 			var verb, servers string
 			var index, at uint64
 			switch _, _ = fmt.Sscan(call, &verb); verb {

@@ -443,7 +443,7 @@ func (anonymousTransport) AppendEntriesPipeline(ServerID, ServerAddress) (Append
 func (a anonymousTransport) AppendEntries(id ServerID, to ServerAddress, req *AppendEntriesRequest, resp *AppendEntriesResponse) error {
 	time.Sleep(time.Millisecond)
 	err := a.Transport.AppendEntries(id, to, &AppendEntriesRequest{
-		RPCHeader: RPCHeader{ProtocolVersion: req.ProtocolVersion}, Term: req.Term, Leader: []byte(a.listener),
+		ProtocolVersion: req.ProtocolVersion, Term: req.Term, Leader: []byte(a.listener),
 		PrevLogEntry: req.PrevLogEntry, PrevLogTerm: req.PrevLogTerm, Entries: req.Entries, LeaderCommitIndex: req.LeaderCommitIndex,
 	}, resp)
 	resp.RPCHeader, resp.Cluster = RPCHeader{ProtocolVersion: req.ProtocolVersion}, 0
@@ -510,7 +510,7 @@ func TestLeaderWithAFollowerGivesWayToARivalAtItsAddress(t *testing.T) {
 		n1 := s.node("n1")
 		entry := tt.entry(*n1.disk.entry(3))
 		n1.receive(&AppendEntriesRequest{
-			RPCHeader: RPCHeader{ProtocolVersion: 3}, Term: 2, Leader: n1.raft.header.Addr, PrevLogEntry: 2, PrevLogTerm: 2,
+			ProtocolVersion: 3, Term: 2, Leader: n1.raft.header.Addr, PrevLogEntry: 2, PrevLogTerm: 2,
 			Entries: []*Log{&entry, {Index: 4, Term: 2, Type: LogNoop}},
 		}, nil, func(any, error) {})
 		if givesWay := n1.raft.state != Leader; givesWay != tt.givesWay {
@@ -526,8 +526,8 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	named := RPCHeader{3, []byte("nx"), []byte("addr-nx")}
 	for _, req := range []*AppendEntriesRequest{
 		{RPCHeader: named, Term: 2, Leader: named.Addr, PrevLogEntry: 2, PrevLogTerm: 2, Entries: []*Log{nil}},
-		{RPCHeader: RPCHeader{ProtocolVersion: 3}, Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Entries: []*Log{{Index: 3, Term: 2}}},
-		{RPCHeader: RPCHeader{ProtocolVersion: 3}, Term: 2, PrevLogEntry: 3, PrevLogTerm: 2},
+		{ProtocolVersion: 3, Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Entries: []*Log{{Index: 3, Term: 2}}},
+		{ProtocolVersion: 3, Term: 2, PrevLogEntry: 3, PrevLogTerm: 2},
 	} {
 		s := newStage(t)
 		s.do([]string{"cluster", "1"})
@@ -710,7 +710,7 @@ func TestRecoveryGuardRules(t *testing.T) {
 			"listed beside a leader":  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{"a", "A"}) },
 			"candidate with _ ID":     func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
 			"leader with _ ID": func(id string) error {
-				req := &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Cluster: uint64(tags[id])}
+				req := &AppendEntriesRequest{ID: []byte(sender.from.id), Cluster: uint64(tags[id])}
 				return g.checkLeaderAcrossRecovery(sender.term, req, sender.hasNoData)
 			},
 			"yields":          func() bool { return g.yieldsTo(sender) },

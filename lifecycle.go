@@ -123,7 +123,7 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 		wakeups:  new(wakeups),
 		totals:   own.Coordinator.newTotals(),
 		stopping: make(chan struct{}),
-		outcome:  outcome{ended: make(chan struct{}), finished: make(chan struct{})},
+		ended:    make(chan struct{}), finished: make(chan struct{}),
 	}
 	checkReach := dial.ReachAsk(trans.DecodePeer, s.header.Addr)
 	if err := checkReach(string(s.localID), string(addr)); err != nil {
@@ -136,9 +136,9 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 	s.readers = &readQueue{wake: func() { s.wakeups.give(wakeForReads) }}
 	s.toAsk = &askQueue{wake: s.toForward.wake}
 	n := &node{
-		environment: environment{shared: s, stepInputs: stepInputs{stepConfig: own, rng: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))}},
-		api:         &Raft{own.RestoreCommittedLogs, s},
-		window:      pipelineWindow(trans), sharesEntries: sharesEntries(trans),
+		shared: s, stepConfig: own, rng: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		api:    &Raft{own.RestoreCommittedLogs, s},
+		window: pipelineWindow(trans), sharesEntries: sharesEntries(trans),
 		preVoteUsers: preVoteUsers{},
 	}
 	n.snapshotLogQueue.env = &n.environment

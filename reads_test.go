@@ -463,7 +463,7 @@ func TestLoneRead(t *testing.T) {
 			}
 			term, last := n.hardState.term, n.log.last.index
 			voter.SetHeartbeatHandler(func(rpc RPC) {
-				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, LastLog: last, Success: true}
+				resp := &AppendEntriesResponse{ID: []byte("n2"), Term: term, LastLog: last, Success: true}
 				if rpc.Command.(*AppendEntriesRequest).Term != term || tt.answer(n, resp) {
 					rpc.Respond(resp, nil)
 				}

@@ -120,7 +120,7 @@ func TestCommitIndex(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var voters []ServerID
-			for _, id := range strings.Fields(tt.voters) {
+			for id := range strings.FieldsSeq(tt.voters) {
 				voters = append(voters, ServerID(id))
 			}
 			match, commit := map[ServerID]uint64{}, uint64(0)

@@ -276,7 +276,7 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 		return snapshotRecord{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
 	}
 	lines := strings.Split(string(rec), "\n")
-	u := snapshotRecord{Record: logbase.Record{BaseID: lines[0], MayOmitDoubt: true}}
+	u := snapshotRecord{BaseID: lines[0], MayOmitDoubt: true}
 	var others []string
 	for _, line := range lines[1:] {
 		m := u.history // a release that does not know a line moves it to the front

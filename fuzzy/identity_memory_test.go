@@ -113,7 +113,7 @@ func (m *memory) boot(servers ...*server) {
 		m.succeeds(raft.BootstrapCluster(m.config(srv), srv.store, srv.store, srv.snaps, m.connect(srv), members), "BootstrapCluster", srv)
 		m.start(srv)
 		// A name leads to a stand-in for the transport, so that admits can tell it from an address.
-		m.routes.Store(listedName(srv), &transport{drive: srv.drive, place: place{addr: listedName(srv)}, endpoint: srv.transport})
+		m.routes.Store(listedName(srv), &transport{drive: srv.drive, addr: listedName(srv), endpoint: srv.transport})
 	}
 }
 

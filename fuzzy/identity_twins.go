@@ -72,7 +72,7 @@ func (p position) reaches(q position) bool {
 }
 
 func playTwins(h *history) {
-	w := &twins{members: members{site: newSite(h), lineage: &lineage{name: "a"}}, addresses: map[raft.ServerID][]raft.ServerAddress{}}
+	w := &twins{site: newSite(h), lineage: &lineage{name: "a"}, addresses: map[raft.ServerID][]raft.ServerAddress{}}
 	w.judge = w
 	defer w.stopAll()
 	w.found(w.lineage, pick(h, []int{2, 3, 3, 3, 3, 4, 5, 5}), func() version { return version{} })

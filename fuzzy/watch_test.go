@@ -60,7 +60,7 @@ func (s *stage) snapshot(name string, index, term uint64, voters ...raft.ServerI
 func (s *stage) heartbeat(leader string, term uint64) { s.append(leader, term, 0, 0, 0) }
 
 func (s *stage) append(leader string, term, prev, prevTerm, commit uint64, entries ...*raft.Log) {
-	s.send(leader, &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ID: []byte(leader)}, Term: term,
+	s.send(leader, &raft.AppendEntriesRequest{ID: []byte(leader), Term: term,
 		PrevLogEntry: prev, PrevLogTerm: prevTerm, Entries: entries, LeaderCommitIndex: commit})
 }
 
@@ -73,7 +73,7 @@ func (s *stage) send(from string, request any) {
 }
 
 func (s *stage) ask(candidate string, term, last, lastTerm uint64) {
-	s.send(candidate, &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(candidate)}, Term: term, LastLogIndex: last, LastLogTerm: lastTerm})
+	s.send(candidate, &raft.RequestVoteRequest{ID: []byte(candidate), Term: term, LastLogIndex: last, LastLogTerm: lastTerm})
 }
 
 func entry(index, term uint64, data string) *raft.Log {

@@ -43,14 +43,14 @@ func newClusterSite(t *testing.T, change func(*raftnode.Config)) *clusterSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
 	t.Cleanup(web.Close)
-	return openCluster(&hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 1), web: web.URL}}, mux, change)
+	return openCluster(&hostSite{t: t, addresses: child.FreeAddrs(t, 1), web: web.URL}, mux, change)
 }
 
 // newVirtualClusterSite starts n1 and further servers, with TLS, in a synctest bubble.
 func newVirtualClusterSite(t *testing.T, size int) *clusterSite {
 	mux, network := http.NewServeMux(), newVirtualNetwork(t)
 	t.Cleanup(network.serve("web", mux))
-	hosts := &hostSite{site: site{t: t, addresses: spell("n%c:7000", "123"[:size]), web: "http://web"}, network: network}
+	hosts := &hostSite{t: t, addresses: spell("n%c:7000", "123"[:size]), web: "http://web", network: network}
 	return openCluster(hosts, mux, network.connect)
 }
 

@@ -243,7 +243,7 @@ func TestAdviceRepairsRefusedMove(t *testing.T) {
 	for _, cause := range []string{"AddVoter", "record"} {
 		t.Run(cause, func(t *testing.T) {
 			t.Parallel()
-			s, nodes := &hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 5)}}, map[string]*raftnode.Node{}
+			s, nodes := &hostSite{t: t, addresses: child.FreeAddrs(t, 5)}, map[string]*raftnode.Node{}
 			logs := &choosyStore{LogStore: raft.NewInmemStore()}
 			stores := map[string]raftnode.Store{"n3": {Log: logs, Stable: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}}
 			start := func(id, address string) {

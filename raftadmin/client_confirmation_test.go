@@ -24,7 +24,7 @@ func TestRaftctlBelievesOnlyTheHandler(t *testing.T) {
 	t.Parallel()
 	single, _ := soleServer(t, nil)
 	host := soleHost(t, "g")
-	s := &hostSite{site: site{t: t, dir: t.TempDir()}}
+	s := &hostSite{t: t, dir: t.TempDir()}
 	direct := httptest.NewServer(single)
 	defer direct.Close()
 	s.expect("backup ./b "+direct.URL, 0)

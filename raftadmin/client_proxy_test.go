@@ -112,7 +112,7 @@ func TestOtherCommandsThroughAProxyThatGivesUp(t *testing.T) {
 func TestNoProxyIsBlamedForTheHandlersAnswer(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, "", raft.ErrLeadershipLost) }))
 	defer web.Close()
-	s := &hostSite{site: site{t: t}}
+	s := &hostSite{t: t}
 	if output := s.expect("transfer "+web.URL, 2, "503"); strings.Contains(output, "proxy") {
 		t.Error(output)
 	}
@@ -166,7 +166,7 @@ func TestNoTimeoutIsBlamedForAStatusThatFails(t *testing.T) {
 	} {
 		web := httptest.NewServer(serve)
 		defer web.Close()
-		s := &hostSite{site: site{t: t}}
+		s := &hostSite{t: t}
 		if output := s.expect("status "+web.URL, 2); strings.Contains(output, "timeout") || strings.Contains(output, "timed out") {
 			t.Errorf("%s: %s", name, output)
 		}

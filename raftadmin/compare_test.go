@@ -124,7 +124,7 @@ func TestGuardsOnHosts(t *testing.T) {
 func TestGuardsOnOneCluster(t *testing.T) {
 	need.Slow(t)
 	t.Parallel()
-	s := &hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 3)}}
+	s := &hostSite{t: t, addresses: child.FreeAddrs(t, 3)}
 	start := func(id string, version uint64) *raftnode.Node {
 		conf := raft.DefaultConfig()
 		conf.Version = version
@@ -160,7 +160,7 @@ func TestRecoverAvoidsDivergedState(t *testing.T) {
 	for i := range 5 {
 		members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(fmt.Sprint("n", i+1)), Address: raft.ServerAddress(fmt.Sprint("address", i))})
 	}
-	s := &hostSite{site: site{t: t, dir: t.TempDir()}}
+	s := &hostSite{t: t, dir: t.TempDir()}
 	survivor := func(name, id, diverged string, last uint64) {
 		_, err := raft.NewFileSnapshotStore(filepath.Join(s.dir, name), 1, t.Output())
 		must(t, err)

@@ -235,7 +235,7 @@ func TestStatusAndBackupBehindWrappers(t *testing.T) {
 		} {
 			web := httptest.NewServer(serve)
 			defer web.Close()
-			s := &hostSite{site: site{t: t, dir: t.TempDir()}}
+			s := &hostSite{t: t, dir: t.TempDir()}
 			s.expect("backup ./b "+web.URL, 0) // fetches the status first
 		}
 	}

@@ -152,7 +152,7 @@ func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})
 		must(t, err)
-		all := []hostcall.Answer{{Page: hostcall.Page{ID: "a", Status: status}}, {Page: hostcall.Page{ID: "runs"}}}
+		all := []hostcall.Answer{{ID: "a", Status: status}, {ID: "runs"}}
 		if h := answeringHost(&all[0], all); h.Level != want {
 			t.Errorf("with the silent peer %q the host is rated %s (%q), want %s", silent, h.Level, h.State, want)
 		}

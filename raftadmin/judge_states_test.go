@@ -15,7 +15,7 @@ import (
 // whose states are equal to each other.
 func (c cluster) compared(diverged string, sets ...string) cluster {
 	ids := func(text string) (all []raft.ServerID) {
-		for _, id := range strings.Fields(text) {
+		for id := range strings.FieldsSeq(text) {
 			all = append(all, raft.ServerID(id))
 		}
 		return all

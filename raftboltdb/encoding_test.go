@@ -196,8 +196,8 @@ func TestDecodeRefuses(t *testing.T) {
 // reference encodes an entry with go-msgpack, as hashicorp/raft-boltdb does.
 func reference(t testing.TB, l *raft.Log, newTime bool) []byte {
 	t.Helper()
-	h := codec.MsgpackHandle{}
-	h.TimeNotBuiltin = !newTime
+	h := codec.MsgpackHandle{
+		TimeNotBuiltin: !newTime}
 	var buf bytes.Buffer
 	must(t, codec.NewEncoder(&buf, &h).Encode(l))
 	return buf.Bytes()

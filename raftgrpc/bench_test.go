@@ -14,7 +14,7 @@ import (
 func BenchmarkExchange(b *testing.B) {
 	for _, kind := range []string{"tcp", "grpc"} {
 		for _, entries := range []int{0, 1, 64} {
-			req := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("a")}, Term: 1, PrevLogEntry: 1}
+			req := &raft.AppendEntriesRequest{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("a"), Term: 1, PrevLogEntry: 1}
 			for i := range entries {
 				req.Entries = append(req.Entries, &raft.Log{Index: uint64(i + 2), Term: 1, Data: make([]byte, 256), AppendedAt: time.Now()})
 			}

@@ -241,8 +241,7 @@ func (d *directory) probeSpace(size int) error {
 		return err
 	}
 	_, err = f.WriteAt(make([]byte, size), info.Size())
-	var number syscall.Errno
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		err = number // keep only the errno: the name of the temporary file would mislead
 	}
 	return errors.Join(err, f.Close(), osFiles.Remove(name))

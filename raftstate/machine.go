@@ -84,12 +84,11 @@ func newMachine[S any](service string, versions []Commands) (*Machine[S], error)
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine[S]{stateCodec: state, catalog: catalog{
+	m := &Machine[S]{stateCodec: state,
 		service:        service,
 		entryPrefix:    entryPrefix(service),
 		commandsByName: map[string]*commandType{},
-		commandsByType: map[reflect.Type]*commandType{},
-	}}
+		commandsByType: map[reflect.Type]*commandType{}}
 	for version, commands := range versions {
 		m.newestVersion = uint64(version)
 		for _, name := range slices.Sorted(maps.Keys(commands)) {

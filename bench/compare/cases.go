@@ -45,7 +45,8 @@ func (e entrant) String() string {
 // e.
 func (c testCase) measurement(e entrant) measurement {
 	w := c.load
-	args := "-workload " + w.name
+	var args strings.Builder
+	args.WriteString("-workload " + w.name)
 	for _, f := range []struct {
 		name  string
 		value any
@@ -57,10 +58,10 @@ func (c testCase) measurement(e entrant) measurement {
 		{"most", w.most}, {"speedup", w.speedup},
 	} {
 		if f.value != "" && f.value != 0 && f.value != time.Duration(0) {
-			args += fmt.Sprintf(" -%s %v", f.name, f.value)
+			args.WriteString(fmt.Sprintf(" -%s %v", f.name, f.value))
 		}
 	}
-	return measurement{e.peer, args}
+	return measurement{e.peer, args.String()}
 }
 
 // peerNames lists the directories in peers/.

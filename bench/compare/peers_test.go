@@ -97,7 +97,7 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	// not counted. On a slow machine that operation may be the only one, so the checks below allow
 	// for missing flushes.
 	ops := max(m["rate"]*measured.Seconds(), 1)
-	for _, name := range strings.Fields(tt.metrics) {
+	for name := range strings.FieldsSeq(tt.metrics) {
 		if m[name] <= 0 && (ops > 64 || !strings.Contains(name, "flush")) {
 			t.Errorf("the metric %s is %v, want a positive value", name, m[name])
 		}
@@ -114,7 +114,7 @@ func checkSizes(t *testing.T, p peer, args string, transfers float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range strings.Fields("written persist catchup resident anonymous disk") {
+	for name := range strings.FieldsSeq("written persist catchup resident anonymous disk") {
 		if m[name] <= 0 {
 			t.Errorf("the metric %s is %v, want a positive value", name, m[name])
 		}

@@ -46,7 +46,7 @@ func main() {
 // parseCluster parses a list of servers of the form NAME=HOST:PORT, separated by commas.
 func parseCluster(text string) ([]raft.Server, error) {
 	var servers []raft.Server
-	for _, server := range strings.Split(text, ",") {
+	for server := range strings.SplitSeq(text, ",") {
 		id, address, ok := strings.Cut(server, "=")
 		if !ok {
 			return nil, fmt.Errorf("-cluster: %q is not NAME=HOST:PORT", server)

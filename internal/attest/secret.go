@@ -47,7 +47,7 @@ type Secrets []*Secret
 
 // ParseSecrets derives TLS from each word of a text. Its error quotes nothing.
 func ParseSecrets(text string) (secrets Secrets, err error) {
-	for _, word := range strings.Fields(strings.TrimPrefix(text, "\uFEFF")) {
+	for word := range strings.FieldsSeq(strings.TrimPrefix(text, "\uFEFF")) {
 		if !wellFormed.MatchString(word) {
 			return nil, errMalformed
 		}

@@ -292,7 +292,7 @@ func (r row) facts(t *testing.T) Facts {
 			f.Snapshots = append(f.Snapshots, parseSnapshot(t, text))
 		}
 	}
-	for _, word := range strings.Fields(r.other) {
+	for word := range strings.FieldsSeq(r.other) {
 		setOther(t, &f, word)
 	}
 	return f
@@ -355,7 +355,7 @@ func parseSnapshot(t *testing.T, text string) *Snapshot {
 func parseLog(t *testing.T, text string) (l Log) {
 	var first, configuration uint64
 	terms := map[uint64]uint64{}
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		word, isConfiguration := strings.CutSuffix(word, "*")
 		from, to, isRange := strings.Cut(word, "-")
 		if !isRange {

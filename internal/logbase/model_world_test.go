@@ -110,7 +110,7 @@ type storedRecord struct {
 }
 
 func newWorld(h habits) world {
-	return world{habits: h, log: [8]uint8{0, 1, 1}, process: process{program: thisLibrary}, leader: 1, acked: Entry{2, 1}}
+	return world{habits: h, log: [8]uint8{0, 1, 1}, program: thisLibrary, leader: 1, acked: Entry{2, 1}}
 }
 
 // isAncestor reports whether the history that ends with b includes a.

@@ -14,8 +14,8 @@ import (
 // reference encodes v with go-msgpack, as hashicorp/raft does.
 func reference(t testing.TB, v any, newTime bool) []byte {
 	t.Helper()
-	h := codec.MsgpackHandle{}
-	h.TimeNotBuiltin = !newTime
+	h := codec.MsgpackHandle{
+		TimeNotBuiltin: !newTime}
 	var buf bytes.Buffer
 	if err := codec.NewEncoder(&buf, &h).Encode(v); err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package phrase
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -81,13 +82,13 @@ func RedactedText(err error) string {
 	}
 	// Causes stand last, and in order. A search from the end is not misled by one as short as "e".
 	head, tail := err.Error(), ""
-	for i := len(causes) - 1; i >= 0; i-- {
-		if causes[i] == nil {
+	for _, cause := range slices.Backward(causes) {
+		if cause == nil {
 			continue
 		}
-		full := causes[i].Error()
+		full := cause.Error()
 		if at := strings.LastIndex(head, full); at >= 0 {
-			head, tail = head[:at], RedactedText(causes[i])+head[at+len(full):]+tail
+			head, tail = head[:at], RedactedText(cause)+head[at+len(full):]+tail
 		}
 	}
 	return head + tail

@@ -24,7 +24,7 @@ func TestJudge(t *testing.T) {
 		{"a removal without a leader", raft.Status{LastIndex: 9, Cluster: 1, Members: without}, "a runs at x", false},
 		{"before the addition", raft.Status{LastIndex: 4, Cluster: 1, Members: without, Leader: led}, "a runs at x", false},
 	} {
-		r := &Recovery{ID: "c", RecoveryPlan: raft.RecoveryPlan{LastTerm: 2, ConfigurationIndex: 5, Cluster: 1}}
+		r := &Recovery{ID: "c", LastTerm: 2, ConfigurationIndex: 5, Cluster: 1}
 		got := r.Judge(&tt.status, raft.Server{ID: "a", Address: "x"})
 		if (got == "") != (tt.want == "") || !strings.HasSuffix(got, tt.want) || r.isRemoved.Load() != tt.isRemoved {
 			t.Errorf("%s: the sign is %q, and isRemoved is %v", tt.name, got, r.isRemoved.Load())

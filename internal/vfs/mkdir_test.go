@@ -35,7 +35,7 @@ func TestMkdirDurableSyncsTheParent(t *testing.T) {
 		"/":               nil,
 	} {
 		t.Chdir(t.TempDir())
-		disk := &watchedSyncs{OS: OS{DirPerm: 0o700}}
+		disk := &watchedSyncs{DirPerm: 0o700}
 		if err := MkdirDurable(disk, dir); err != nil || !slices.Equal(disk.synced, want) {
 			t.Errorf("%s: synced %q, want %q; error: %v", dir, disk.synced, want, err)
 		}
@@ -51,7 +51,7 @@ func TestMkdirDurableSyncsTheParent(t *testing.T) {
 // A parent that can't be listed is no error, for a new or an existing directory. A failed sync is.
 func TestMkdirDurableBelowAnUnlistableParent(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	disk := &watchedSyncs{OS: OS{DirPerm: 0o700}, err: &fs.PathError{Op: "open", Err: fs.ErrPermission}}
+	disk := &watchedSyncs{DirPerm: 0o700, err: &fs.PathError{Op: "open", Err: fs.ErrPermission}}
 	if err := errors.Join(MkdirDurable(disk, dir), MkdirDurable(disk, dir)); err != nil {
 		t.Error(err)
 	}
@@ -66,7 +66,7 @@ func TestMkdirDurableAfterAFailure(t *testing.T) {
 	if err := os.Mkdir("data", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	disk := &watchedSyncs{OS: OS{DirPerm: 0o700}}
+	disk := &watchedSyncs{DirPerm: 0o700}
 	if err := MkdirDurable(disk, "data/inner"); err != nil || !slices.Contains(disk.synced, ".") {
 		t.Errorf("synced %q, but not the name of the directory that was left; error: %v", disk.synced, err)
 	}

@@ -22,7 +22,7 @@ func TestNewInodeNumberIsNoReplacement(t *testing.T) {
 	former, identity := create("former")
 	for open, isReplaced := range map[*os.File]bool{former: true, atPath: false} {
 		finished := &Segment{Name: atPath.Name(), identity: identity}
-		newest := &Segment{Header: Header{PrevEnd: 1}, Name: atPath.Name(), identity: identity, f: open}
+		newest := &Segment{PrevEnd: 1, Name: atPath.Name(), identity: identity, f: open}
 		if err := CheckNames([]*Segment{finished, newest}); (err != nil) != isReplaced || newest.hasName() == isReplaced {
 			t.Errorf("replaced: %v; the check returns %v, and hasName %v", isReplaced, err, newest.hasName())
 		}

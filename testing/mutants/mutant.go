@@ -23,7 +23,7 @@ type mutant struct {
 // parse reads a list of mutants. The comment at the top of mutants.txt describes the format.
 func parse(list string) ([]mutant, error) {
 	var all []mutant
-	for _, block := range strings.Split(list, "\n\n") {
+	for block := range strings.SplitSeq(list, "\n\n") {
 		lines := slices.DeleteFunc(strings.Split(block, "\n"), func(l string) bool {
 			return strings.HasPrefix(l, "#") || l == ""
 		})

@@ -41,7 +41,7 @@ func readSimulated(path string) (*simulated, error) {
 		return nil, err
 	}
 	s := &simulated{path: path, names: map[string]bool{}}
-	for _, name := range strings.Fields(strings.TrimPrefix(string(text), simulatedHead)) {
+	for name := range strings.FieldsSeq(strings.TrimPrefix(string(text), simulatedHead)) {
 		s.names[name] = true
 	}
 	return s, nil

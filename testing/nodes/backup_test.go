@@ -48,7 +48,7 @@ func TestBackup(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			for i := 0; i < 200; i++ {
+			for i := range 200 {
 				command := fmt.Sprint("w", i)
 				if err := lead.Apply([]byte(command), 0).Error(); err != nil {
 					t.Error(err)

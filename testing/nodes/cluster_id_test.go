@@ -492,7 +492,7 @@ func TestNeighboursTimeoutNowIsIgnored(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		term := lead.CurrentTerm()
-		req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(lead.id), Addr: []byte("addr-other")}}
+		req := &raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(lead.id), Addr: []byte("addr-other")}
 		if err := c.net.Join("addr-other").TimeoutNow(followers[0].id, followers[0].addr, req, new(raft.TimeoutNowResponse)); err != nil {
 			t.Fatal(err)
 		}

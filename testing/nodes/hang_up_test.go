@@ -92,7 +92,7 @@ func TestVoteRequestOfTermZeroIsHarmless(t *testing.T) {
 		bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 			empty := c.add()
 			empty.start()
-			req := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("x"), Addr: []byte("x")}}
+			req := &raft.RequestVoteRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("x"), Addr: []byte("x")}
 			if err := c.net.Join("x").RequestVote(empty.id, empty.addr, req, new(raft.RequestVoteResponse)); err != nil {
 				t.Fatal(err)
 			}

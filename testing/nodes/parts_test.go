@@ -248,7 +248,7 @@ func TestNodeRefusedSnapshotLeavesTheLog(t *testing.T) {
 		term, config := lead.CurrentTerm(), c.configuration()
 		data := "what this FSM can't read"
 		req := &raft.InstallSnapshotRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(lead.id), Addr: []byte(lead.addr)}, SnapshotVersion: 1,
+			ProtocolVersion: 3, ID: []byte(lead.id), Addr: []byte(lead.addr), SnapshotVersion: 1,
 			Term: term, Leader: []byte(lead.addr), LastLogIndex: 99, LastLogTerm: term,
 			Configuration: raft.EncodeConfiguration(config), ConfigurationIndex: 1, Size: int64(len(data)),
 		}

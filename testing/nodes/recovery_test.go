@@ -372,8 +372,8 @@ type leftovers struct {
 // send sends one command of the term entryTerm, and reports whether the follower acknowledges it.
 func (l leftovers) send(prev, prevTerm, entryTerm uint64) bool {
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.from.id), Addr: []byte(l.from.addr)},
-		Term:      l.term, PrevLogEntry: prev, PrevLogTerm: prevTerm, LeaderCommitIndex: prev + 100,
+		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.from.id), Addr: []byte(l.from.addr),
+		Term: l.term, PrevLogEntry: prev, PrevLogTerm: prevTerm, LeaderCommitIndex: prev + 100,
 		Entries: []*raft.Log{{Index: prev + 1, Term: entryTerm, Data: []byte("never committed")}},
 	}
 	resp := new(raft.AppendEntriesResponse)

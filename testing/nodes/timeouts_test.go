@@ -25,7 +25,7 @@ func TestOddTimeoutsOfATransport(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("a")}, Term: 1}
+		heartbeat := &raft.AppendEntriesRequest{Addr: []byte("a"), Term: 1}
 		err = client.AppendEntries("b", server.LocalAddr(), heartbeat, new(raft.AppendEntriesResponse))
 		if err := errors.Join(err, client.Close(), server.Close()); err != nil {
 			t.Errorf("with a Timeout of %v: %v", timeout, err)

@@ -134,7 +134,7 @@ func TestOldMemberGetsNothing(t *testing.T) {
 				time.Sleep(time.Minute)
 				lead.apply("newer")
 				req := &raft.AppendEntriesRequest{
-					RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(lead.id), Addr: []byte(lead.addr)}, Term: lead.CurrentTerm(),
+					ProtocolVersion: 3, ID: []byte(lead.id), Addr: []byte(lead.addr), Term: lead.CurrentTerm(),
 					Entries: []*raft.Log{{Index: 1, Term: 1, Type: raft.LogNoop}}, RequiredVersion: 2,
 				}
 				err := c.net.Join("elsewhere").AppendEntries(old.id, old.addr, req, new(raft.AppendEntriesResponse))

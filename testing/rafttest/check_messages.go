@@ -79,9 +79,9 @@ func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 // heartbeat returns a sample AppendEntries request without entries, log position or commit index.
 func heartbeat(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("id"), Addr: []byte("addr")},
-		Term:      term,
-		Leader:    []byte("addr"),
+		ProtocolVersion: 3, ID: []byte("id"), Addr: []byte("addr"),
+		Term:   term,
+		Leader: []byte("addr"),
 	}
 }
 
@@ -119,8 +119,8 @@ func fillValue(v reflect.Value, seed *uint64) {
 	case []byte:
 		v.SetBytes(fmt.Appendf(nil, "\x00bytes\xff %d", *seed))
 	default:
-		for i := range v.NumField() {
-			if f := v.Field(i); f.CanSet() && f.Type() != reflect.TypeFor[[]*raft.Log]() {
+		for _, f := range v.Fields() {
+			if f.CanSet() && f.Type() != reflect.TypeFor[[]*raft.Log]() {
 				fillValue(f, seed)
 			}
 		}

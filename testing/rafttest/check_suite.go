@@ -258,8 +258,8 @@ func (p *probe) cleanUp() {
 	p.mu.Lock()
 	cleanups := p.cleanups
 	p.mu.Unlock()
-	for i := len(cleanups) - 1; i >= 0; i-- {
-		p.guard(cleanups[i])
+	for _, cleanup := range slices.Backward(cleanups) {
+		p.guard(cleanup)
 	}
 }
 

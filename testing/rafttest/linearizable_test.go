@@ -151,8 +151,7 @@ func properties(err error) string {
 	var names []string
 	if all, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, e := range all.Unwrap() {
-			var v *Violation
-			if errors.As(e, &v) {
+			if v, ok := errors.AsType[*Violation](e); ok {
 				names = append(names, v.Property)
 			}
 		}

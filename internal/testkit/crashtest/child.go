@@ -37,7 +37,7 @@ func InChild(t *testing.T, part func(dir string)) (dir string) {
 	}
 	dir = t.TempDir()
 	var path []string
-	for _, name := range strings.Split(t.Name(), "/") {
+	for name := range strings.SplitSeq(t.Name(), "/") {
 		path = append(path, "^"+regexp.QuoteMeta(name)+"$")
 	}
 	cmd := exec.Command(os.Args[0], "-test.run="+strings.Join(path, "/"), "-test.count=1", "-test.timeout=3m")

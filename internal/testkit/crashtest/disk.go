@@ -281,7 +281,7 @@ func (d *Disk) do(op, path string, f func() error) error {
 // find returns the node at a path, or nil. It ignores a Windows drive, which filepath.Abs adds.
 func (d *Disk) find(path string) *diskNode {
 	n, path := d.root, path[len(filepath.VolumeName(path)):]
-	for _, name := range strings.Split(filepath.ToSlash(filepath.Clean(path)), "/") {
+	for name := range strings.SplitSeq(filepath.ToSlash(filepath.Clean(path)), "/") {
 		if name == "" || name == "." {
 			continue
 		}

@@ -33,7 +33,7 @@ func (connect Connect) checkForwardRetries(t *testing.T, network *simnet.Network
 		defer trans.(raft.WithClose).Close()
 		from = trans.(raft.WithForwarding)
 		from.SetForwardHandler(func(rpc raft.RPC) {
-			rpc.Respond(&raft.ForwardResponse{RPCHeader: raft.RPCHeader{ID: []byte(name), Addr: []byte("not the dialed name")}}, nil)
+			rpc.Respond(&raft.ForwardResponse{ID: []byte(name), Addr: []byte("not the dialed name")}, nil)
 		})
 	}
 	unreached := []string{"b", "c"}

@@ -123,7 +123,7 @@ func (l *life) must(err error) {
 
 func (l *life) newMachine(id string, authority *certs.Authority) *Machine {
 	m := &Machine{
-		Server: simserver.Server{ID: id, Logger: slog.New(slog.NewTextHandler(l, nil)).With("on", id)},
+		ID: id, Logger: slog.New(slog.NewTextHandler(l, nil)).With("on", id),
 		Config: raft.DefaultConfig(),
 		Store:  &SyncedStore{raft.NewInmemStore(), l.Sync}, Snapshots: raft.NewInmemSnapshotStore(), Files: simdisk.NewSparse(1 << 40),
 	}

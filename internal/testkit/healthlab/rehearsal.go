@@ -61,12 +61,11 @@ func (p Procedure) Rehearse(rng *rand.Rand, logger *slog.Logger) error {
 	millis := func(choices ...time.Duration) time.Duration {
 		return choices[rng.IntN(len(choices))] * time.Millisecond
 	}
-	r := &rehearsal{Procedure: p, circumstances: circumstances{
+	r := &rehearsal{Procedure: p,
 		age: millis(0, 0, 25_000), writePause: millis(50, 500, 2000, 20_000), isGraceful: rng.IntN(3) > 0,
 		launchTime: millis(0, 30, 300, 4000), loadTime: millis(0, 0, 200, 1000, 2000, 12_000), digestTime: millis(0, 0, 500, 3000),
 		fault:   []string{"none", "cut", "cut", "crash", "transfer", "slow disk"}[rng.IntN(6)],
-		faultAt: time.Duration(rng.Int64N(int64(millis(3000, 15_000)))), faultTime: millis(300, 3000, 15_000),
-	}}
+		faultAt: time.Duration(rng.Int64N(int64(millis(3000, 15_000)))), faultTime: millis(300, 3000, 15_000)}
 	r.Lab = New(Layout{Servers: []int{3, 3, 3, 4, 5, 5}[rng.IntN(6)], TLS: p.needsTLS, Proxy: rng.IntN(2) == 0, Logger: logger, Tune: func(c *raft.Config) {
 		c.CompareInterval = r.age * 4 / 5
 	}})

@@ -46,9 +46,9 @@ func (f *filler) fill(v reflect.Value) {
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		f.fill(v.Index(0))
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			if v.Field(i).CanSet() {
-				f.fill(v.Field(i))
+		for _, field := range v.Fields() {
+			if field.CanSet() {
+				f.fill(field)
 			}
 		}
 	default: // numbers and strings; Convert panics for any other type

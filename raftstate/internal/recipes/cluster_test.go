@@ -68,7 +68,7 @@ type cluster struct {
 func run(ctx context.Context, story func(*cluster)) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	c := &cluster{network: rafttest.NewNetwork(1), load: load{scores: map[string]uint64{}}}
+	c := &cluster{network: rafttest.NewNetwork(1), scores: map[string]uint64{}}
 	c.ctx, c.fail = context.WithCancelCause(ctx)
 	c.network.SetLatency(time.Millisecond, 5*time.Millisecond)
 	c.goroutines.Go(func() {

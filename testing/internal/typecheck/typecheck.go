@@ -34,7 +34,7 @@ func Dir(fset *token.FileSet, dir string, overlay map[string]string, info *types
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Split(line, "\t")
 		exports[fields[0]] = fields[1]
-		for _, name := range strings.Fields(fields[2]) {
+		for name := range strings.FieldsSeq(fields[2]) {
 			sources[name] = nil // the parser reads the file
 		}
 	}

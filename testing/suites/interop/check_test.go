@@ -12,8 +12,8 @@ import (
 // write gets the log index i and the term 1.
 func sent(seq uint32, start, end int, outcome control.Outcome, i uint64) write {
 	w := write{Client: 1, Seq: seq, Sum: uint64(seq), Node: "n1",
-		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}
-	w.Outcome = outcome
+		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond,
+		Outcome: outcome}
 	if outcome == control.Acked {
 		w.Index, w.Term = i, 1
 	}

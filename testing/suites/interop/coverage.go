@@ -100,10 +100,11 @@ func writeColumns(out io.Writer, lines [][]string) {
 		}
 	}
 	for _, line := range lines {
-		text := fmt.Sprintf("%-*s", widths[0], line[0])
+		var text strings.Builder
+		text.WriteString(fmt.Sprintf("%-*s", widths[0], line[0]))
 		for i, s := range line[1:] {
-			text += fmt.Sprintf("  %*s", widths[i+1], s)
+			text.WriteString(fmt.Sprintf("  %*s", widths[i+1], s))
 		}
-		fmt.Fprintln(out, text)
+		fmt.Fprintln(out, text.String())
 	}
 }

@@ -87,7 +87,7 @@ func (p *process) endIfWedged(hang error) error {
 // wedged reports whether a dump of all goroutines shows a hashicorp/raft goroutine that is
 // blocked sending to a pipeline.
 func wedged(stacks string) bool {
-	for _, g := range strings.Split(stacks, "\n\n") {
+	for g := range strings.SplitSeq(stacks, "\n\n") {
 		if strings.Contains(g, "raft.(*netPipeline).AppendEntries(") && strings.Contains(g, "raft.(*Raft).pipelineSend(") {
 			return true
 		}

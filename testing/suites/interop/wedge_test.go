@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
-	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
 func TestWedged(t *testing.T) {
@@ -79,8 +78,8 @@ func TestStall(t *testing.T) {
 		}
 		c := &cluster{procs: []*process{lead, follower}}
 		c.Monitor = child.NewMonitor[*process, seen](c.members, c.describe, fresh, recovery)
-		c.Record(lead, seen{Status: control.Status{ID: "a", Leader: "a", Commit: 9}, Poll: child.Poll{Run: lead.Current()}})
-		c.Record(follower, seen{Status: control.Status{ID: "b", Leader: "a", Last: 5}, Poll: child.Poll{Run: follower.Current()}})
+		c.Record(lead, seen{ID: "a", Leader: "a", Commit: 9, Run: lead.Current()})
+		c.Record(follower, seen{ID: "b", Leader: "a", Last: 5, Run: follower.Current()})
 		var s stall
 		if s.see(c, lead) {
 			t.Errorf("%s: suspected at once", tt.name)
@@ -89,7 +88,7 @@ func TestStall(t *testing.T) {
 			s.behind[p] = lack{l.run, l.last, l.since.Add(-stallPatience - time.Second)}
 		}
 		if tt.moves {
-			c.Record(follower, seen{Status: control.Status{ID: "b", Leader: "a", Last: 6}, Poll: child.Poll{Run: follower.Current()}})
+			c.Record(follower, seen{ID: "b", Leader: "a", Last: 6, Run: follower.Current()})
 		}
 		if got := s.see(c, lead); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)

@@ -30,7 +30,7 @@ func TestTargets(t *testing.T) {
 	c := &cluster{nodes: []*node{running, remote, starting, crashed, down}}
 	c.Monitor = child.NewMonitor[*node, seen](nil, c.describe, fresh, recovery)
 	for _, n := range []*node{running, remote, crashed, foreign, down} {
-		c.Record(n, seen{Poll: child.Poll{Run: n.Current()}})
+		c.Record(n, seen{Run: n.Current()})
 	}
 	if err := crashed.Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)

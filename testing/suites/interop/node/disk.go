@@ -70,7 +70,7 @@ func (d *disk) bootstrap(o options) error {
 		return err
 	}
 	var first raft.Configuration
-	for _, s := range strings.Split(o.bootstrap, ",") {
+	for s := range strings.SplitSeq(o.bootstrap, ",") {
 		id, addr, ok := strings.Cut(s, "=")
 		if !ok {
 			return errors.New("an element of -bootstrap is not ID=ADDR: " + s)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -265,8 +266,8 @@ func (n *node) log() []control.Entry {
 		}
 		tail = append(tail, e)
 	}
-	for i := len(tail) - 1; i >= 0; i-- {
-		head = append(head, tail[i])
+	for _, t := range slices.Backward(tail) {
+		head = append(head, t)
 	}
 	return head
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -52,12 +53,7 @@ func carries(match func(*raft.Log) bool) func(any) bool {
 		if !ok {
 			return false
 		}
-		for _, entry := range a.Entries {
-			if match(entry) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(a.Entries, match)
 	}
 }
 
