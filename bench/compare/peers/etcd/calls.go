@@ -54,7 +54,7 @@ func (c *calls) await(outcome chan error) error {
 }
 
 // finish completes the calls on this node that wait for the given entries.
-func (c *calls) finish(entries []raftpb.Entry) {
+func (c *calls) finish(entries []*raftpb.Entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.waiting) == 0 {

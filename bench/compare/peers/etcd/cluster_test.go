@@ -76,8 +76,8 @@ func TestLog(t *testing.T) {
 func replay(t *testing.T, dir string, id uint64) load.State {
 	t.Helper()
 	state, entries := readWAL(t, filepath.Join(dir, fmt.Sprintf("node-%d", id)))
-	if state.Commit == 0 || state.Commit > last(entries) {
-		t.Errorf("node %d: the commit index is %d, want one from 1 to the last index, %d", id, state.Commit, last(entries))
+	if state.GetCommit() == 0 || state.GetCommit() > last(entries) {
+		t.Errorf("node %d: the commit index is %d, want one from 1 to the last index, %d", id, state.GetCommit(), last(entries))
 	}
 	m := load.NewMachine()
 	for _, e := range entries {
@@ -98,7 +98,7 @@ func TestDeposed(t *testing.T) {
 	if err := c.Propose([]byte("one")); err != nil {
 		t.Fatal(err)
 	}
-	c.nodes[0].inbox.put(raftpb.Message{Type: raftpb.MsgHeartbeat, From: 2, To: 1, Term: 100})
+	c.nodes[0].inbox.put(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(100))})
 	for err == nil {
 		err = c.Propose([]byte("two"))
 	}

@@ -15,27 +15,27 @@ import (
 // goroutine saves entries and the hard state, and then delivers the responses. All append requests
 // that arrive during one save are written together by the next save.
 type disk struct {
-	appends *mailbox[raftpb.Message]
-	deliver func(...raftpb.Message)
+	appends *mailbox[*raftpb.Message]
+	deliver func(...*raftpb.Message)
 	memory  *raft.MemoryStorage
 	flushes atomic.Uint64
 
 	// Only the goroutine of run uses these fields.
 	log     *wal.WAL
-	state   raftpb.HardState // This is the hard state that was saved last.
-	entries []raftpb.Entry   // This buffer collects the entries of one save.
+	state   *raftpb.HardState // This is the hard state that was saved last.
+	entries []*raftpb.Entry   // This buffer collects the entries of one save.
 }
 
 // createDisk creates a WAL in dir and an in-memory log. Both begin immediately after the given
 // snapshot.
-func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Message)) (*disk, error) {
+func createDisk(dir string, start *raftpb.Snapshot, deliver func(...*raftpb.Message)) (*disk, error) {
 	log, err := wal.Create(zap.NewNop(), dir, nil)
 	if err != nil {
 		return nil, fmt.Errorf("create the WAL: %w", err)
 	}
 	at := start.Metadata
-	mark := walpb.Snapshot{Index: at.Index, Term: at.Term, ConfState: &at.ConfState}
-	state := raftpb.HardState{Term: at.Term, Commit: at.Index}
+	mark := &walpb.Snapshot{Index: at.Index, Term: at.Term, ConfState: at.ConfState}
+	state := &raftpb.HardState{Term: at.Term, Commit: at.Index}
 	memory := raft.NewMemoryStorage()
 	for _, step := range []func() error{
 		func() error { return log.SaveSnapshot(mark) },
@@ -48,7 +48,7 @@ func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Messag
 		}
 	}
 	return &disk{
-		appends: newMailbox[raftpb.Message](),
+		appends: newMailbox[*raftpb.Message](),
 		deliver: deliver,
 		memory:  memory,
 		log:     log,
@@ -58,7 +58,7 @@ func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Messag
 
 // run saves incoming appends until stopping is closed.
 func (d *disk) run(stopping <-chan struct{}) error {
-	var appends []raftpb.Message
+	var appends []*raftpb.Message
 	for {
 		select {
 		case <-stopping:
@@ -73,7 +73,7 @@ func (d *disk) run(stopping <-chan struct{}) error {
 }
 
 // handle saves all given appends together, and then delivers their responses.
-func (d *disk) handle(appends []raftpb.Message) error {
+func (d *disk) handle(appends []*raftpb.Message) error {
 	if err := d.save(appends); err != nil {
 		return err
 	}
@@ -83,11 +83,11 @@ func (d *disk) handle(appends []raftpb.Message) error {
 	return nil
 }
 
-func (d *disk) save(appends []raftpb.Message) error {
-	state, entries := raftpb.HardState{}, d.entries[:0]
+func (d *disk) save(appends []*raftpb.Message) error {
+	state, entries := new(raftpb.HardState), d.entries[:0]
 	for i := range appends {
-		m := &appends[i]
-		if changed := (raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}); !raft.IsEmptyHardState(changed) {
+		m := appends[i]
+		if changed := (&raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}); !raft.IsEmptyHardState(changed) {
 			state = changed
 		}
 		// In the WAL a later entry replaces an earlier one with the same index.
@@ -108,7 +108,7 @@ func (d *disk) save(appends []raftpb.Message) error {
 
 // saveOnce writes to the WAL and counts the flush. A change of only the commit index needs no
 // flush.
-func (d *disk) saveOnce(state raftpb.HardState, entries []raftpb.Entry) error {
+func (d *disk) saveOnce(state *raftpb.HardState, entries []*raftpb.Entry) error {
 	if raft.IsEmptyHardState(state) && len(entries) == 0 {
 		return nil
 	}

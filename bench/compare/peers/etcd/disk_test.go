@@ -13,21 +13,21 @@ import (
 // flush, and a change of only the commit index needs no flush.
 func TestDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
-	var saved []raftpb.Entry // The WAL had these entries when the last response was delivered.
-	d, err := createDisk(dir, beginning(1), func(...raftpb.Message) { _, saved = readWAL(t, dir) })
+	var saved []*raftpb.Entry // The WAL had these entries when the last response was delivered.
+	d, err := createDisk(dir, beginning(1), func(...*raftpb.Message) { _, saved = readWAL(t, dir) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer d.close()
 	for i, step := range []struct {
-		appends []raftpb.Message
+		appends []*raftpb.Message
 		last    uint64 // The WAL and the memory must end at this index after the step.
 		flushes uint64 // This is the total number of flushes after the step.
 	}{
-		{[]raftpb.Message{appendOf(2, 2)}, 2, 1},
-		{[]raftpb.Message{appendOf(2, 3, 4), appendOf(2, 5)}, 5, 2},
-		{[]raftpb.Message{{Term: 2, Vote: 1, Commit: 2}}, 5, 2},
-		{[]raftpb.Message{appendOf(3, 3)}, 3, 3}, // This entry replaces all entries after index 2.
+		{[]*raftpb.Message{appendOf(2, 2)}, 2, 1},
+		{[]*raftpb.Message{appendOf(2, 3, 4), appendOf(2, 5)}, 5, 2},
+		{[]*raftpb.Message{{Term: new(uint64(2)), Vote: new(uint64(1)), Commit: new(uint64(2))}}, 5, 2},
+		{[]*raftpb.Message{appendOf(3, 3)}, 3, 3}, // This entry replaces all entries after index 2.
 	} {
 		if err := d.handle(step.appends); err != nil {
 			t.Fatal(err)
@@ -44,19 +44,19 @@ func TestDisk(t *testing.T) {
 }
 
 // appendOf returns a message that asks the disk to save entries with the given term and indexes.
-func appendOf(term uint64, indexes ...uint64) raftpb.Message {
-	m := raftpb.Message{Term: term, Vote: 1, Commit: 1}
+func appendOf(term uint64, indexes ...uint64) *raftpb.Message {
+	m := &raftpb.Message{Term: new(term), Vote: new(uint64(1)), Commit: new(uint64(1))}
 	for _, index := range indexes {
-		m.Entries = append(m.Entries, raftpb.Entry{Term: term, Index: index, Data: make([]byte, 100)})
+		m.Entries = append(m.Entries, &raftpb.Entry{Term: new(term), Index: new(index), Data: make([]byte, 100)})
 	}
 	return m
 }
 
 // readWAL returns the hard state and the entries that the WAL in dir has.
-func readWAL(t *testing.T, dir string) (raftpb.HardState, []raftpb.Entry) {
+func readWAL(t *testing.T, dir string) (*raftpb.HardState, []*raftpb.Entry) {
 	t.Helper()
 	at := beginning(1).Metadata
-	w, err := wal.OpenForRead(nil, dir, walpb.Snapshot{Index: at.Index, Term: at.Term})
+	w, err := wal.OpenForRead(nil, dir, &walpb.Snapshot{Index: at.Index, Term: at.Term})
 	if err != nil {
 		t.Fatal(err)
 	}

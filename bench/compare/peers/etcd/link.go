@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // Each message on a connection is preceded by its length, which has lengthSize bytes.
@@ -22,7 +23,7 @@ const batchSize = 256 << 10
 // A link sends messages to one other node, on a connection of its own.
 type link struct {
 	conn  net.Conn
-	queue *mailbox[raftpb.Message] // Raft's MaxInflightMsgs limits the length of the queue.
+	queue *mailbox[*raftpb.Message] // Raft's MaxInflightMsgs limits the length of the queue.
 }
 
 // dial returns a link to the node at address.
@@ -31,14 +32,14 @@ func dial(address string) (*link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
-	return &link{conn: conn, queue: newMailbox[raftpb.Message]()}, nil
+	return &link{conn: conn, queue: newMailbox[*raftpb.Message]()}, nil
 }
 
 // run sends messages until stopping is closed. Messages that are queued at the same time share a
 // write.
 func (l *link) run(stopping <-chan struct{}) error {
 	var (
-		messages []raftpb.Message
+		messages []*raftpb.Message
 		buf      []byte
 	)
 	for {
@@ -50,7 +51,7 @@ func (l *link) run(stopping <-chan struct{}) error {
 		messages = l.queue.take(messages)
 		for i := range messages {
 			var err error
-			if buf, err = appendFrame(buf, &messages[i]); err != nil {
+			if buf, err = appendFrame(buf, messages[i]); err != nil {
 				return fmt.Errorf("encode: %w", err)
 			}
 			if len(buf) < batchSize && i < len(messages)-1 {
@@ -65,15 +66,12 @@ func (l *link) run(stopping <-chan struct{}) error {
 }
 
 func appendFrame(buf []byte, m *raftpb.Message) ([]byte, error) {
-	size := m.Size()
-	buf = binary.LittleEndian.AppendUint32(buf, uint32(size))
-	buf, room := extend(buf, size)
-	_, err := m.MarshalToSizedBuffer(room)
-	return buf, err
+	buf = binary.LittleEndian.AppendUint32(buf, uint32(proto.Size(m)))
+	return proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
 }
 
 // receive puts every message from conn into inbox, until the other side closes the connection.
-func receive(conn net.Conn, inbox *mailbox[raftpb.Message]) error {
+func receive(conn net.Conn, inbox *mailbox[*raftpb.Message]) error {
 	var (
 		r      = bufio.NewReaderSize(conn, batchSize)
 		length [lengthSize]byte
@@ -86,23 +84,16 @@ func receive(conn net.Conn, inbox *mailbox[raftpb.Message]) error {
 		case err != nil:
 			return fmt.Errorf("receive: %w", err)
 		}
-		_, frame := extend(buf[:0], int(binary.LittleEndian.Uint32(length[:])))
-		buf = frame
-		if _, err := io.ReadFull(r, frame); err != nil {
+		size := int(binary.LittleEndian.Uint32(length[:]))
+		buf = slices.Grow(buf[:0], size)[:size]
+		if _, err := io.ReadFull(r, buf); err != nil {
 			return fmt.Errorf("receive: %w", err)
 		}
-		var m raftpb.Message
+		m := new(raftpb.Message)
 		// Unmarshal copies the data of entries, so buf can be reused.
-		if err := m.Unmarshal(frame); err != nil {
+		if err := proto.Unmarshal(buf, m); err != nil {
 			return fmt.Errorf("decode: %w", err)
 		}
 		inbox.put(m)
 	}
-}
-
-// extend grows buf by size bytes, and returns the whole slice and the added part.
-func extend(buf []byte, size int) (longer, added []byte) {
-	end := len(buf) + size
-	longer = slices.Grow(buf, size)[:end]
-	return longer, longer[end-size:]
 }

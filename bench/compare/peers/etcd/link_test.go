@@ -3,10 +3,10 @@ package main
 import (
 	"bytes"
 	"net"
-	"reflect"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // Messages arrive unchanged and in order, even if they are larger than batchSize. Receiving a
@@ -28,7 +28,7 @@ func TestLink(t *testing.T) {
 	defer conn.Close()
 
 	stopping, sent, received := make(chan struct{}), make(chan error), make(chan error, 1)
-	inbox := newMailbox[raftpb.Message]()
+	inbox := newMailbox[*raftpb.Message]()
 	go func() { sent <- l.run(stopping) }()
 	go func() { received <- receive(conn, inbox) }()
 
@@ -36,13 +36,13 @@ func TestLink(t *testing.T) {
 	for _, m := range want {
 		l.queue.put(m)
 	}
-	var got []raftpb.Message
+	var got []*raftpb.Message
 	for len(got) < len(want) {
 		<-inbox.ready
 		got = append(got, inbox.take(nil)...)
 	}
 	for i := range want {
-		if !reflect.DeepEqual(got[i], want[i]) {
+		if !proto.Equal(got[i], want[i]) {
 			t.Fatalf("message %d is %.200v, want %.200v", i, got[i].String(), want[i].String())
 		}
 	}
@@ -59,19 +59,19 @@ func TestLink(t *testing.T) {
 
 // messages returns test messages. The sizes of their entries range from zero to several times
 // batchSize.
-func messages() []raftpb.Message {
-	var all []raftpb.Message
+func messages() []*raftpb.Message {
+	var all []*raftpb.Message
 	for i, size := range []int{0, 1, 300, batchSize - 1, batchSize, 2*batchSize + 3, 5, 1 << 20, 17} {
-		all = append(all, raftpb.Message{
-			Type:  raftpb.MsgApp,
-			From:  1,
-			To:    2,
-			Index: uint64(i),
-			Entries: []raftpb.Entry{
-				{Index: uint64(i) + 1, Term: 1, Data: bytes.Repeat([]byte{byte(i)}, size)},
-				{Index: uint64(i) + 2, Term: 1, Data: []byte{byte(i)}},
+		all = append(all, &raftpb.Message{
+			Type:  raftpb.MsgApp.Enum(),
+			From:  new(uint64(1)),
+			To:    new(uint64(2)),
+			Index: new(uint64(i)),
+			Entries: []*raftpb.Entry{
+				{Index: new(uint64(i) + 1), Term: new(uint64(1)), Data: bytes.Repeat([]byte{byte(i)}, size)},
+				{Index: new(uint64(i) + 2), Term: new(uint64(1)), Data: []byte{byte(i)}},
 			},
 		})
 	}
-	return append(all, raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2})
+	return append(all, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2))})
 }

@@ -34,8 +34,8 @@ type node struct {
 	conns    []net.Conn
 	machine  *load.Machine
 
-	inbox     *mailbox[raftpb.Message]
-	proposals *mailbox[raftpb.Entry]
+	inbox     *mailbox[*raftpb.Message]
+	proposals *mailbox[*raftpb.Entry]
 	calls     *calls
 	leads     chan struct{} // This channel is closed when the node becomes the leader.
 
@@ -56,8 +56,8 @@ func newNode(dir string, id, members uint64) (*node, error) {
 		id:        id,
 		links:     make(map[uint64]*link),
 		machine:   load.NewMachine(),
-		inbox:     newMailbox[raftpb.Message](),
-		proposals: newMailbox[raftpb.Entry](),
+		inbox:     newMailbox[*raftpb.Message](),
+		proposals: newMailbox[*raftpb.Entry](),
 		calls:     newCalls(),
 		leads:     make(chan struct{}),
 		stopping:  make(chan struct{}),
@@ -67,10 +67,10 @@ func newNode(dir string, id, members uint64) (*node, error) {
 	if n.disk, err = createDisk(filepath.Join(dir, fmt.Sprintf("node-%d", id)), start, n.send); err != nil {
 		return nil, err
 	}
-	if n.raft, err = raft.NewRawNode(n.config(start.Metadata.Index)); err != nil {
+	if n.raft, err = raft.NewRawNode(n.config(start.Metadata.GetIndex())); err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
-	n.compacted = start.Metadata.Index
+	n.compacted = start.Metadata.GetIndex()
 	if n.listener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return nil, fmt.Errorf("node %d: %w", id, err)
 	}
@@ -78,8 +78,8 @@ func newNode(dir string, id, members uint64) (*node, error) {
 }
 
 // beginning returns the snapshot at which every log starts. The snapshot holds the list of members.
-func beginning(members uint64) raftpb.Snapshot {
-	s := raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{Index: 1, Term: 1}}
+func beginning(members uint64) *raftpb.Snapshot {
+	s := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: new(raftpb.ConfState)}}
 	for id := uint64(1); id <= members; id++ {
 		s.Metadata.ConfState.Voters = append(s.Metadata.ConfState.Voters, id)
 	}
@@ -179,7 +179,7 @@ func (n *node) close() error {
 // call proposes a command on the leader, and returns when the leader has applied it.
 func (n *node) call(command []byte) error {
 	data, outcome := n.calls.begin(command)
-	n.proposals.put(raftpb.Entry{Data: data})
+	n.proposals.put(&raftpb.Entry{Data: data})
 	return n.calls.await(outcome)
 }
 
@@ -189,8 +189,8 @@ func (n *node) run() error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var (
-		messages  []raftpb.Message
-		proposals []raftpb.Entry
+		messages  []*raftpb.Message
+		proposals []*raftpb.Entry
 	)
 	for {
 		for n.raft.HasReady() {
@@ -222,24 +222,24 @@ func (n *node) run() error {
 	}
 }
 
-func (n *node) step(messages []raftpb.Message) error {
+func (n *node) step(messages []*raftpb.Message) error {
 	for _, m := range messages {
-		if m.Type == raftpb.MsgStorageAppendResp {
-			n.saved = m.Index
+		if m.GetType() == raftpb.MsgStorageAppendResp {
+			n.saved = m.GetIndex()
 		}
 		if err := n.raft.Step(m); err != nil {
-			return fmt.Errorf("message %v from node %d: %w", m.Type, m.From, err)
+			return fmt.Errorf("message %v from node %d: %w", m.GetType(), m.GetFrom(), err)
 		}
 	}
 	return nil
 }
 
 // propose appends all entries in one step. Raft copies the entries.
-func (n *node) propose(entries []raftpb.Entry) error {
+func (n *node) propose(entries []*raftpb.Entry) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	err := n.raft.Step(raftpb.Message{Type: raftpb.MsgProp, From: n.id, Entries: entries})
+	err := n.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: &n.id, Entries: entries})
 	if err != nil { // Only the leader accepts proposals.
 		return fmt.Errorf("%w: %w", errDeposed, err)
 	}
@@ -253,13 +253,13 @@ func (n *node) handle(ready raft.Ready) error {
 		}
 	}
 	for _, m := range ready.Messages {
-		if m.To == raft.LocalApplyThread {
+		if m.GetTo() == raft.LocalApplyThread {
 			if err := n.apply(m); err != nil {
 				return err
 			}
 			continue
 		}
-		if m.To == raft.LocalAppendThread && len(m.Entries) > 0 {
+		if m.GetTo() == raft.LocalAppendThread && len(m.Entries) > 0 {
 			n.saving = last(m.Entries)
 		}
 		n.send(m)
@@ -268,15 +268,15 @@ func (n *node) handle(ready raft.Ready) error {
 }
 
 // send routes each message to the disk, to this node or to a link. Any goroutine may call it.
-func (n *node) send(messages ...raftpb.Message) {
+func (n *node) send(messages ...*raftpb.Message) {
 	for _, m := range messages {
-		switch m.To {
+		switch m.GetTo() {
 		case raft.LocalAppendThread:
 			n.disk.appends.put(m)
 		case n.id:
 			n.inbox.put(m)
 		default:
-			n.links[m.To].queue.put(m)
+			n.links[m.GetTo()].queue.put(m)
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (n *node) become(state raft.StateType) error {
 }
 
 // apply applies committed entries. Applying is so cheap that the main loop does it itself.
-func (n *node) apply(m raftpb.Message) error {
+func (n *node) apply(m *raftpb.Message) error {
 	for i := range m.Entries {
 		// The empty entry that starts a term is not a command.
 		if data := m.Entries[i].Data; len(data) > 0 {
@@ -312,7 +312,7 @@ func (n *node) apply(m raftpb.Message) error {
 }
 
 // last returns the index of the last entry.
-func last(entries []raftpb.Entry) uint64 { return entries[len(entries)-1].Index }
+func last(entries []*raftpb.Entry) uint64 { return entries[len(entries)-1].GetIndex() }
 
 // compact drops applied entries from memory when there are many. It keeps every entry that a
 // follower still needs.
