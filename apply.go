@@ -644,8 +644,8 @@ func (w *fsmWork) deadline(nextWarning time.Time) (at time.Time) {
 // isUnreadable reports whether err is a failed read from the log store that may succeed when
 // retried.
 func isUnreadable(err error) bool {
-	var failure *StoreError
-	return errors.As(err, &failure) && !isNotFound(err) && !vfs.IsBroken(err)
+	_, ok := errors.AsType[*StoreError](err)
+	return ok && !isNotFound(err) && !vfs.IsBroken(err)
 }
 
 // --- Snapshots that fail to open

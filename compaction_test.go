@@ -25,7 +25,6 @@ import (
 	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -59,7 +58,7 @@ type sizedServer struct {
 }
 
 func withSizedServer(t *testing.T, test func(*sizedServer)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &sizedServer{t: t, dir: t.TempDir(), store: NewInmemStore()}
 		s.state.Store(sizedState)
 		s.disk.Store(1 << 30)
@@ -421,7 +420,7 @@ func (s *undeletableStore) DeleteRange(lo, hi uint64) error {
 
 // A service that calls Snapshot more often than SnapshotInterval still gets the periodic check.
 func TestFrequentSnapshotsLeaveThePeriodicCheck(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conf, stable, snaps := DefaultConfig(), NewInmemStore(), NewInmemSnapshotStore()
 		conf.LocalID, conf.Logger, conf.TrailingLogs = "a", hclog.NewNullLogger(), 10
 		logs := &undeletableStore{LogStore: stable}
@@ -729,7 +728,7 @@ func TestShutdownEndsPersistAndRestore(t *testing.T) {
 		for _, restores := range []bool{false, true} {
 			t.Run(fmt.Sprintf("silent %t, restores %t", isSilent, restores), func(t *testing.T) {
 				dir := t.TempDir()
-				race.Synctest(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					conf := DefaultConfig()
 					conf.LocalID, conf.Logger = "a", hclog.NewNullLogger()
 					store, snaps := NewInmemStore(), openSnapshots(t, dir, 1)

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/logbase"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests the guards.
@@ -372,7 +372,7 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	for _, how := range []string{"one adds the other", "each adds the other", "the other has data"} {
 		t.Run(how, func(t *testing.T) {
 			both, hasData := how == "each adds the other", how == "the other has data"
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				rafts, fsms, addrs := make([]*Raft, 2), make([]*journal, 2), make([]ServerAddress, 2)
 				var transports []*InmemTransport
 				for i, id := range []ServerID{"a", "b"} {
@@ -462,7 +462,7 @@ func TestLoneLeadersKnowEachOtherByAddress(t *testing.T) {
 		{[]ServerAddress{"0.0.0.0:3", "0.0.0.0:1"}, false, false},
 		{[]ServerAddress{"c:1", "b:1"}, false, false},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var rafts [2]*Raft
 			var transports [2]*InmemTransport
 			for i, id := range ids {

@@ -18,7 +18,6 @@ import (
 	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/internal/progress"
 	"github.com/hashicorp/raft/internal/snapdir"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -188,7 +187,7 @@ func (s slowSnapshots) Create(v SnapshotVersion, index, term uint64, c Configura
 
 // A hung disk does not delay the answer to a leader that asks how much of its snapshot has arrived.
 func TestReceiveSnapshotOnHungDisk(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newReceiving(t)
 		r.snaps = slowSnapshots{r.files}
 		for delivery := range uint64(3) {
@@ -213,7 +212,7 @@ func TestReceiveSnapshotOnHungDisk(t *testing.T) {
 // A partly received snapshot is kept only as long as its transfer can be resumed, and is dropped
 // when the next snapshot begins.
 func TestPartialSnapshotIsDropped(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newReceiving(t)
 		begin := func(delivery uint64) {
 			if _, err := r.receive(delivery, 0, 10_000); !errors.Is(err, errInjected) {
@@ -228,8 +227,7 @@ func TestPartialSnapshotIsDropped(t *testing.T) {
 		r.expect(t, 1, 0, 1)
 		time.Sleep(partLifetime - 1)
 		r.expect(t, 2, 10_000, 1)
-		time.Sleep(time.Nanosecond)
-		synctest.Wait()
+		synctest.Sleep(time.Nanosecond)
 		r.expect(t, 2, 0, 0)
 		begin(3)
 		r.partialSnapshot.Drop()
@@ -456,7 +454,7 @@ func TestLogTermsStay(t *testing.T) {
 
 // All snapshots that a server sends share one SnapshotSendRate, which can be changed at run time.
 func TestSnapshotSendRate(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &shared{stopping: make(chan struct{})}
 		send := func(size int64) {
 			r := &outgoingReader{io.LimitReader(neverEnding{}, size), &outgoingSnapshot{over: make(chan struct{})}, s}
@@ -489,7 +487,7 @@ func TestSnapshotSendRateEnds(t *testing.T) {
 		func(r *outgoingReader) { close(r.outgoing.over) },
 		func(r *outgoingReader) { close(r.server.stopping) },
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := &outgoingReader{neverEnding{}, &outgoingSnapshot{over: make(chan struct{})}, &shared{stopping: make(chan struct{})}}
 			r.server.config.Store(&Config{SnapshotSendRate: minSendRate})
 			time.AfterFunc(time.Second, func() { end(r) })

@@ -305,7 +305,7 @@ func count1to(n int) (got []int) {
 // late they are read.
 func TestNotifierLeadership(t *testing.T) {
 	for _, room := range []int{0, 1, 10} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			notify := make(chan bool, room)
 			n := newNotifier(notify)
 			defer n.Stop()
@@ -352,7 +352,7 @@ func TestServiceClosesItsChannelsAtDone(t *testing.T) {
 	race.Skip(t) // such a close races with the last send
 	for name, cause := range map[string]error{"Shutdown": nil, "failure": errors.New("broken disk")} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				changes, observations := make(chan bool), make(chan Observation)
 				conf, store := DefaultConfig(), NewInmemStore()
 				conf.LocalID, conf.Logger, conf.NotifyCh = "a", hclog.NewNullLogger(), changes
@@ -415,7 +415,7 @@ func TestNotifierObservers(t *testing.T) {
 		{"blocking filter", 0, true, even, true, []int{2, 4, 6}, 3, 0},
 		{"blocking, read at once", 0, true, nil, false, count1to(6), 6, 0},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ch := make(chan Observation, tt.room)
 			or := NewObserver(ch, tt.blocking, tt.filter)
 			n := newNotifier(nil)
@@ -453,7 +453,7 @@ func TestNotifierObservers(t *testing.T) {
 // An observer that has a filter function but no channel still has its filter called for every
 // observation.
 func TestNotifierFilterOnly(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var seen []int
 		or := NewObserver(nil, true, func(o *Observation) bool {
 			seen = append(seen, o.Data.(int))
@@ -477,7 +477,7 @@ func TestNotifierFilterOnly(t *testing.T) {
 // An observer whose channel is never read has a bounded queue, and its dropped observations are
 // counted. It delays neither the node nor other observers.
 func TestNotifierStuckObserver(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
 		never := make(chan struct{})
 		inFilter := NewObserver(nil, false, func(*Observation) bool { <-never; return false })
@@ -517,7 +517,7 @@ func TestNotifierDeregister(t *testing.T) {
 		{"in its filter", false, true},
 		{"in its filter, would wait for room", true, true},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var filter FilterFn
 			leave, filtered := make(chan struct{}), 0
 			if tt.inFilter {
@@ -550,7 +550,7 @@ func TestNotifierDeregister(t *testing.T) {
 
 // An observer may deregister itself from within its own filter.
 func TestNotifierDeregisterFromFilter(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNotifier(nil)
 		ch := make(chan Observation, 1)
 		var or *Observer
@@ -570,7 +570,7 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 // When the notifier stops, it still delivers pending observations if the observer's channel has
 // room. It sends nothing afterwards. The synctest bubble checks that all goroutines end.
 func TestNotifierStop(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		notify := make(chan bool)
 		n := newNotifier(notify)
 		roomy := make(chan Observation, 10)
@@ -606,7 +606,7 @@ func TestNotifierStop(t *testing.T) {
 
 // A filter that never returns delays stop by at most handoff.StopTimeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		leave := make(chan struct{})
 		ch := make(chan Observation, 10)
 		n := newNotifier(nil)

@@ -14,13 +14,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"unicode/utf16"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/logbase"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests the calls on a stopped server: RecoverCluster with its files of peers,
@@ -1057,7 +1057,7 @@ func stageWithKeptState(t *testing.T) (*stage, leftoverDisk) {
 }
 
 func TestStartDoesNotReplayTheLogOntoAStateThatMayBeRestored(t *testing.T) {
-	race.Synctest(t, testStartWithKeptState) // a start repeats a failing Open for seconds
+	synctest.Test(t, testStartWithKeptState) // a start repeats a failing Open for seconds
 }
 
 func testStartWithKeptState(t *testing.T) {

@@ -967,8 +967,8 @@ func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMet
 	retryWhileBusy(s.stopping, func() bool {
 		meta, state, err = s.fsm.unfinishedSnapshots.openEvenIfRenamed(openSnapshot, s.snaps, id, snapshot)
 		// An unopenedError means that the store may still have the snapshot.
-		var unopened unopenedError
-		if !errors.As(err, &unopened) {
+		unopened, ok := errors.AsType[unopenedError](err)
+		if !ok {
 			return false
 		}
 		err = unopened.error

@@ -1142,8 +1142,7 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, version uint64)
 			return resp.result(), nil
 		}
 		hadEffect = hadEffect || !errors.Is(err, ErrNoEffect)
-		var repeatable *repeatableError
-		if errors.As(err, &repeatable) && sleepUnlessClosed(r.config.Load().heartbeatInterval(), ctx.Done(), nil) == nil {
+		if _, ok := errors.AsType[*repeatableError](err); ok && sleepUnlessClosed(r.config.Load().heartbeatInterval(), ctx.Done(), nil) == nil {
 			continue
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {

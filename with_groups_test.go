@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/pacing"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests the Coordinator and its batched heartbeats.
@@ -330,7 +329,7 @@ func TestElectionWaitsForItsTurn(t *testing.T) {
 }
 
 func TestSnapshotSendsAreLimitedForEachDestination(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, hung := newCoordinator("a", time.Second, time.Now()), make(chan struct{})
 		defer close(hung)
 		var begun atomic.Int32

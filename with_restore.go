@@ -588,7 +588,7 @@ func (n *node) handleRolledBack(e rolledBackEvent) {
 	}
 	n.telemetry.fsmRestored()
 	text := "the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service"
-	if errors.As(attempt.refusal, new(withheldError)) {
+	if _, ok := errors.AsType[withheldError](attempt.refusal); ok {
 		text = "the stored snapshot could not be read, and the FSM has its previous state; restore again once the cause is gone"
 	}
 	n.resumeAfterRestore(attempt, withoutEffect(fmt.Errorf("%s: %w", text, attempt.refusal)))

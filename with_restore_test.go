@@ -10,11 +10,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests Raft.Restore, with its rollbacks and syncs.
@@ -501,7 +501,7 @@ func TestRestoreBackupDoesNotWaitForAnUnusableFSM(t *testing.T) {
 // A snapshot is synced in small pieces for the sake of the log's writes, which a restore discards or
 // holds up. RestoreBackup writes two snapshots: the backup, and the state to roll back to.
 func TestRestoreSyncsInLargePieces(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const pieces, piece = 8, 256 << 10
 		var syncs atomic.Int64
 		disk, store, fsm := crashtest.NewDisk(), NewInmemStore(), new(sizedServer)

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
@@ -46,7 +46,7 @@ func playHealth(t *testing.T, seed uint64, set historySettings) outcome {
 	if set.logger != nil {
 		layout.Logger = slog.New(slog.NewTextHandler(os.Stdout, nil))
 	}
-	race.Synctest(t, func(*testing.T) {
+	synctest.Test(t, func(*testing.T) {
 		began, l := time.Now(), healthlab.New(layout)
 		var story strings.Builder
 		err := tryVerdicts(l, rand.New(rand.NewPCG(seed, 47)), func(e event, s *healthlab.Server) {

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // A history is a short random scenario that tests cluster IDs or restores. This file has the code
@@ -110,7 +110,7 @@ func playSteps(t *testing.T, play func(*history), seed uint64, set historySettin
 	if set.logger == nil {
 		set.logger = hclog.NewNullLogger()
 	}
-	race.Synctest(t, func(*testing.T) {
+	synctest.Test(t, func(*testing.T) {
 		h := &history{historySettings: set, rng: rand.New(rand.NewPCG(seed, 38)), began: time.Now(), events: map[event]int{}}
 		play(h)
 		h.calls.Wait()

@@ -17,13 +17,13 @@ import (
 	"syscall"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/backupcall"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -177,7 +177,7 @@ func TestGaugeOfLastBackup(t *testing.T) {
 // A backup of one cluster can be restored into a new cluster. The operator may address any member,
 // by its Raft address or by its URL.
 func TestBackupAndRestore(t *testing.T) {
-	race.Synctest(t, testBackupAndRestore)
+	synctest.Test(t, testBackupAndRestore)
 }
 
 func testBackupAndRestore(t *testing.T) {

@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // hangUp is the status of an impatientProxy that closes the connection without an answer.
@@ -143,7 +143,7 @@ func (snapshottingClient) download(ctx context.Context, _ *groupVerdict, _ io.Wr
 }
 
 func TestBackupSaysWhatToDoAboutASlowSnapshot(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began, j := time.Now(), &archiveJob{client: snapshottingClient{}}
 		_, err := j.download(t.Context(), nil, filepath.Join(t.TempDir(), "b"))
 		if took := time.Since(began); took != 10*time.Minute || !hasAll(fmt.Sprint(err), []string{"writes its snapshot", "curl"}) {

@@ -66,7 +66,7 @@ func (c *httpClient) try(ctx context.Context, t target, mayGoOn func(error) bool
 
 // statusCodeOf returns the HTTP status in an error, or 0.
 func statusCodeOf(err error) int {
-	if refusal := new(statusError); errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*statusError](err); ok {
 		return refusal.code
 	}
 	return 0

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -31,7 +31,7 @@ type urlSite struct {
 var urlSiteAddresses = spell("n%c:7000", "123")
 
 func inURLSite(t *testing.T, test func(s *urlSite)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &urlSite{T: t, network: newVirtualNetwork(t), dir: t.TempDir(), nodes: map[string]*raftnode.Node{}}
 		for _, id := range spell("n%c", "123") {
 			s.start(id, urlSiteAddresses...)
@@ -237,7 +237,7 @@ func TestRecoveredClusterIsNotWellWhileServersAreMissing(t *testing.T) {
 func TestErrorsHaveNoPassword(t *testing.T) {
 	for _, url := range []string{"http://ops:sesame@web/", "https://ops:sesame/it's@web:$PORT/", "ops:sesame@web/raft/"} {
 		for _, args := range [][]string{{url}, {"status", url, "n1:7000"}, {"status", "n1:7000", url, "-json"}, {"backup", url}, {"add", "n1", url, url}} {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if _, output := newVirtualNetwork(t).raftctl(args...); strings.Contains(output, "sesame") {
 					t.Errorf("%q: %s", args, output)
 				}

@@ -13,12 +13,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -187,7 +187,7 @@ func TestVerdictIsTheSameHoweverTheServersAreNamed(t *testing.T) {
 		for _, flags := range [][]string{nil, {}, {"-group", "g"}} {
 			areHosts, areAllGroups := flags != nil, flags != nil && len(flags) == 0
 			t.Run(fmt.Sprintf("%s/hosts=%t,flags=%q", tt.about, areHosts, flags), func(t *testing.T) {
-				race.Synctest(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					s := newTroubledSite(t, areHosts)
 					roles := s.roles()
 					victim := roles[tt.victim]
@@ -241,7 +241,7 @@ func blamesProcess(text string) bool {
 }
 
 func TestRestoreByURLPassesANonvoter(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newTroubledSite(t, false)
 		roles, backup := s.roles(), filepath.Join(t.TempDir(), "backup")
 		must(t, s.machines[roles[0]].node.DemoteVoter(raft.ServerID(roles[1]), 0, 0).Error())
@@ -254,7 +254,7 @@ func TestRestoreByURLPassesANonvoter(t *testing.T) {
 }
 
 func TestStatusDoesNotAwaitAnAnswerThatHasBrokenOff(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newTroubledSite(t, false)
 		roles := s.roles()
 		s.cutOff(roles[2])
@@ -279,7 +279,7 @@ func TestEmptyServerThatIsCutOffCountsAsRunning(t *testing.T) {
 const onlyOwnView = "a report on hosts has only the verdicts on their groups, so those of two sides can't be judged together"
 
 func TestCutOffHostSaysToAskTheOthers(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newTroubledSite(t, true)
 		s.cutOff("n1")
 		time.Sleep(25 * time.Second)

@@ -5,11 +5,11 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // A server fails just before raftctl collects the statuses, and the other servers notice the
@@ -52,7 +52,7 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 			return c
 		}, withoutN1, 3 * refreshInterval},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), statusTimeout)
 			defer cancel()
 			began := time.Now()
@@ -97,7 +97,7 @@ func TestStatusOfServerThatHangsUp(t *testing.T) {
 
 // A service can recover from a panic only in its own goroutine.
 func TestCollectWithANilContextPanicsInItsCaller(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, own := raft.NewInmemTransport("tool")
 		_, theirs := raft.NewInmemTransport("n1")
 		own.Connect("n1", theirs)

@@ -7,12 +7,12 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -104,7 +104,7 @@ func TestHandler(t *testing.T) {
 // works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
 	need.Slow(t)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network, join := newVirtualNetwork(t), spell("n%c:7000", "123")
 		nodes := map[string]*raftnode.Node{}
 		start := func(id string, join []string) {

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func aboutClocks(advice []string) []string {
@@ -36,7 +36,7 @@ func TestClocks(t *testing.T) {
 		{about: "two clocks", seconds: []time.Duration{10, 0, none}, want: []string{"n1 and n2 differ by 10 s"}},
 		{about: "all differ", seconds: []time.Duration{20, 10, 0}, want: []string{"n1 and n3 differ by 20 s"}},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := healthy(len(tt.seconds))
 			r := collect(t.Context(), c[0].status.Members, func(m raft.Member) (raft.Status, error) {
 				i := m.ID[1] - '1'

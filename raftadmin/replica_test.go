@@ -4,10 +4,10 @@ import (
 	"crypto/tls"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -19,7 +19,7 @@ func onEachRoute(t *testing.T, test func(s *clusterSite, flags, via string)) {
 		"by URL":     {" -token-file ./token ", " URL/"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newVirtualClusterSite(t, 3)
 				test(s, route.flags, route.prefix+s.follower())
 			})

@@ -8,10 +8,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -30,7 +30,7 @@ var rightSecret, wrongSecret = strings.Repeat("0a", 16), strings.Repeat("1b", 16
 func withSecretSites(t *testing.T, test func(s *secretSite)) {
 	for _, kind := range []string{"servers", "hosts"} {
 		t.Run(kind, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				dir, join, stops := t.TempDir(), spell("n%c:7000", "123"), map[string]func(context.Context) error{}
 				s := &secretSite{T: t, network: newVirtualNetwork(t), right: filepath.Join(dir, "right"), wrong: filepath.Join(dir, "wrong")}
 				must(t, os.WriteFile(s.right, []byte("\ufeff"+rightSecret+"\r\n"), 0o600))

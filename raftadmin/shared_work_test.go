@@ -6,13 +6,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // The requests that arrive during a run share the next one, even if they are cancelled.
 func TestRequestsShareWork(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var shared sharedWork[int]
 		runs := 0
 		work := func(ctx context.Context) int {

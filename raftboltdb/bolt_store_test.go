@@ -8,9 +8,9 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -172,7 +172,7 @@ func TestFileInUse(t *testing.T) {
 		"MigrateToV2": func() (*BoltStore, error) { return MigrateToV2(path, filepath.Join(t.TempDir(), "copy")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				failed := make(chan error, 1)
 				go func() {
 					_, err := open()

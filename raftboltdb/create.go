@@ -31,7 +31,7 @@ func create(path string, o *bbolt.Options) error {
 		return err
 	}
 	db, _, err := openDB(tmp, o)
-	if missing := new(fs.PathError); errors.As(err, &missing) && os.IsNotExist(missing) {
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && os.IsNotExist(missing) {
 		// Still a PathError, because callers may test it with os.IsNotExist.
 		return &fs.PathError{Op: "raftboltdb: create the directory " + filepath.Dir(path) + " first: open", Path: path, Err: missing.Err}
 	}

@@ -5,11 +5,11 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/armon/go-metrics"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // record returns a sink that receives all metrics until the test ends.
@@ -78,7 +78,7 @@ func TestRunMetricsReplacesAnIntervalWithoutAUnit(t *testing.T) {
 		-1: defaultMetricsInterval, time.Millisecond - 1: defaultMetricsInterval, time.Millisecond: time.Millisecond,
 	} {
 		sink := record(t)
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), used+used/2)
 			defer cancel()
 			s.RunMetrics(ctx, given)

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -56,7 +55,7 @@ func TestCloseEndsWithItsContextWhileOpenRestores(t *testing.T) {
 }
 
 func TestCloseAnswersAForwardedWrite(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New()
 		c := distantCluster(t, network, 0)
 		group := c.found(1, abc...)[0]

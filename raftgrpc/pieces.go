@@ -209,7 +209,7 @@ func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Req
 	if err := proto.Unmarshal(whole, req); err != nil {
 		return nil, err
 	}
-	return exchange(r.ctx, r.t, req, nil, responses)
+	return r.t.exchange(r.ctx, req, nil, responses)
 }
 
 // collect reads all chunks of a large request into one buffer, within the memory limits. It adds

@@ -80,7 +80,7 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 			return nil, err
 		}
 		answer := func(ctx context.Context, req any) (any, error) {
-			resp, err := exchange(ctx, t, req.(*wire.Message[Request]), nil, responses)
+			resp, err := t.exchange(ctx, req.(*wire.Message[Request]), nil, responses)
 			if err != nil {
 				return nil, err // An interceptor would take a nil pointer for a message.
 			}
@@ -96,7 +96,7 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 
 // exchange authenticates an incoming request, passes it to the local Raft node, and waits for the
 // response. snapshot is the data of an InstallSnapshot request, otherwise nil.
-func exchange[Request, Response any](ctx context.Context, t *Transport, req *wire.Message[Request], snapshot io.Reader, responses *wire.Kind[Response]) (*wire.Message[Response], error) {
+func (t *Transport) exchange[Request, Response any](ctx context.Context, req *wire.Message[Request], snapshot io.Reader, responses *wire.Kind[Response]) (*wire.Message[Response], error) {
 	caller, err := t.caller(ctx)
 	if err == nil {
 		err = t.attest(ctx, caller, req.Header())
@@ -111,7 +111,7 @@ func exchange[Request, Response any](ctx context.Context, t *Transport, req *wir
 	if err != nil {
 		return nil, err
 	}
-	return await(ctx, t, answer, responses)
+	return t.await(ctx, answer, responses)
 }
 
 var errClosed = status.Error(codes.Unavailable, "this server is shutting down")
@@ -153,7 +153,7 @@ func isHeartbeat(req any) bool {
 
 // await waits for the local Raft node's response to an incoming request, and converts it for gRPC.
 // If the node has shut down it returns Unavailable, as if the process had died.
-func await[Response any](ctx context.Context, t *Transport, answer <-chan raft.RPCResponse, kind *wire.Kind[Response]) (*wire.Message[Response], error) {
+func (t *Transport) await[Response any](ctx context.Context, answer <-chan raft.RPCResponse, kind *wire.Kind[Response]) (*wire.Message[Response], error) {
 	select {
 	case got := <-answer:
 		if got.Error == raft.ErrRaftShutdown {

@@ -81,7 +81,7 @@ func (t *Transport) servePipeline(s grpc.ServerStream, receive func(*receivedPip
 }
 
 func (p *receivedPipeline) answer(r received) error {
-	resp, err := await(p.ctx, p.t, r.answer, wire.AppendEntriesResponse)
+	resp, err := p.t.await(p.ctx, r.answer, wire.AppendEntriesResponse)
 	if err != nil {
 		return err
 	}

@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -107,7 +107,7 @@ func (s *server) move(t *testing.T, kind int) {
 // No acknowledged command is lost when servers move between all kinds of stores while a client
 // writes.
 func TestMoveUnderLoad(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
 		var servers []*server
 		var members raft.Configuration

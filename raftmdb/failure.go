@@ -101,8 +101,8 @@ func (s *MDBStore) commit(f func(txn) error) error {
 		// F_FULLFSYNC: LMDB's plain fsync leaves the data in the drive's cache.
 		err = s.dir.file.Sync()
 	}
-	var number syscall.Errno
-	if !errors.As(err, &number) {
+	number, ok := errors.AsType[syscall.Errno](err)
+	if !ok {
 		return err
 	}
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))

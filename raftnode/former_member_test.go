@@ -2,10 +2,10 @@ package raftnode_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // A server that has lost its disk is admitted, although only one server on its list is still a
@@ -13,7 +13,7 @@ import (
 func TestFormerMemberDoesNotBlockAdmission(t *testing.T) {
 	for name, missesRemoval := range map[string]bool{"restarted after its removal": false, "down during its removal": true} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 2, 4)
 				defer w.end()
 				for _, s := range w.servers {

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -164,7 +164,7 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 func TestFounding(t *testing.T) {
 	for seed := range uint64(runs()) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed, []int{3, 3, 3, 5}[seed%4])
 				defer w.end()
 				w.injectFaults()
@@ -178,7 +178,7 @@ func TestFounding(t *testing.T) {
 // with intact disks. That holds even if the server that formed the cluster is down, and one of the
 // running voters has not received any entry yet.
 func TestFoundedMajority(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
 		defer w.end()
 		first, second, third := w.servers[0], w.servers[1], w.servers[2]
@@ -200,7 +200,7 @@ func TestFoundedMajority(t *testing.T) {
 
 // When Shutdown of a leader returns, another server is already the leader.
 func TestShutdownHandsOver(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
 		defer w.end()
 		for _, s := range w.servers {

@@ -4,16 +4,16 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft/internal/layout"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
 // A server that writes and takes snapshots changes no file of a copy that was made with hard links,
 // and the same holds for a server that then runs on the copy.
 func TestCopyByHardLinksStaysWhole(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		run := func(dir string) {
 			s, err := openIn(t, dir)
 			check(t, err)

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -43,7 +43,7 @@ func TestLostFilesAreReportedUntilTheyAreBack(t *testing.T) {
 		{"another finished file", "log/0000000000000001.wal", func(name, _ string) error { return os.WriteFile(name, nil, 0o600) }},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newScrubbed(t, -1)
 				name, away := filepath.Join(s.dir, tt.moved), filepath.Join(t.TempDir(), "away")
 				if check(t, os.Rename(name, away)); tt.replace != nil {
@@ -64,7 +64,7 @@ func TestLostFilesAreReportedUntilTheyAreBack(t *testing.T) {
 
 func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
 	need.MovableOpenFiles(t)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, 0)
 		name := s.file(segments, 0)
 		content, err := os.ReadFile(name)
@@ -79,7 +79,7 @@ func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
 	before, after := filepath.Join(t.TempDir(), "before"), filepath.Join(t.TempDir(), "after")
 	check(t, os.Mkdir(before, 0o700))
 	t.Chdir(before)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, err := openIn(t, "data")
 		check(t, errors.Join(err, os.Rename(before, after)))
 		s.write([]byte("x"), 1)
@@ -94,7 +94,7 @@ func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
 
 // A start may read good bytes from the page cache, so a pass follows it.
 func TestStartIsFollowedByAScrub(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, 1e6*time.Hour)
 		check(t, s.Shutdown(t.Context()))
 		check(t, s.open())
@@ -144,7 +144,7 @@ func TestStartWithTheSentinelOfALog(t *testing.T) {
 		{"with itself twice in Join", []change{removeLog}, []string{"a", "a"}, false},
 		{"no directory", []change{os.RemoveAll}, nil, true},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			s, err := openIn(t, dir)
 			check(t, err)
@@ -165,7 +165,7 @@ func TestStartWithTheSentinelOfALog(t *testing.T) {
 }
 
 func TestSoleServerStartsFromItsSnapshotWithoutTheSentinel(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		s, err := openIn(t, dir)
 		check(t, err)
@@ -189,7 +189,7 @@ func TestSoleServerStartsFromItsSnapshotWithoutTheSentinel(t *testing.T) {
 func TestFilesFromTheMountPointCompleteTheVolume(t *testing.T) {
 	need.MovableOpenFiles(t)
 	for _, compacts := range []bool{false, true} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newScrubbed(t, 0)
 			log, volume := filepath.Join(s.dir, "log"), filepath.Join(t.TempDir(), "volume")
 			check(t, errors.Join(os.Rename(log, volume), os.Mkdir(log, 0o700)))
@@ -221,7 +221,7 @@ func TestFailedFirstStartLeavesNoSentinel(t *testing.T) {
 }
 
 func TestSentinelIsWrittenOnceThatIsPossible(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		sentinel := filepath.Join(dir, layout.OwnSentinelName)
 		obstacle := sentinel + wal.TmpSuffix

@@ -8,13 +8,13 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -95,7 +95,7 @@ func (c trio) config(id string) raftnode.Config {
 func TestRecoverSeparatesARemovedServer(t *testing.T) {
 	for name, fsm := range map[string]raft.FSM{"without an FSM": nil, "with an FSM": new(rafttest.MockFSM)} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newTrio(t)
 				expectRefusal(t, raftnode.Recover(c.config("c"), nil))
 				propose(t, c.nodes["a"], "x")
@@ -142,7 +142,7 @@ func TestRecoverBesideMembersWithoutStatus(t *testing.T) {
 		{"silence without a timeout", nil, true, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newTrio(t)
 				config := c.config("c")
 				_, inmem := raft.NewInmemTransport("c")

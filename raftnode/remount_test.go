@@ -4,15 +4,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // The snapshots' volume is away for three minutes, and the server replaces its snapshot in the empty
 // mount point. After a reboot the volume hides that one, so the log must still follow the old one.
 func TestServerStartsOnceItsSnapshotsAreMountedAgain(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, 0)
 		point, volume := filepath.Join(s.dir, "snapshots"), filepath.Join(t.TempDir(), "volume")
 		check(t, os.Rename(point, volume))

@@ -17,12 +17,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -167,7 +167,7 @@ func TestScrubFindsWhatAStartWould(t *testing.T) {
 		{"mark", "log/closed", 0, flip("raftwal1"), false},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newScrubbed(t, time.Minute)
 				time.Sleep(time.Minute)
 				s.expectDamage("")
@@ -188,7 +188,7 @@ func TestScrubFindsWhatAStartWould(t *testing.T) {
 
 // Only a pass can find a flipped bit, and the store must learn of it.
 func TestScrubTellsTheStoreOfDamage(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, -1)
 		scrubber, index := s.scrubber(), s.Status().SnapshotIndex
 		for _, isDamaged := range []bool{true, false} {
@@ -203,7 +203,7 @@ func TestScrubTellsTheStoreOfDamage(t *testing.T) {
 
 func TestMissingSnapshotIsReportedUnlessScrubsAreOff(t *testing.T) {
 	for interval, want := range map[time.Duration]string{0: "is missing", -1: ""} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &scrubbed{t: t, dir: t.TempDir(), interval: interval}
 			check(t, s.open())
 			s.write([]byte("x"), 1)
@@ -216,7 +216,7 @@ func TestMissingSnapshotIsReportedUnlessScrubsAreOff(t *testing.T) {
 }
 
 func TestDeletedSnapshotIsReportedUntilAStartWouldSucceed(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, 0)
 		expect := func(name string) {
 			t.Helper()
@@ -260,7 +260,7 @@ func TestLostSnapshotIsReplaced(t *testing.T) {
 		"without scrubs":    {states, os.Remove, -1},
 	} {
 		t.Run(about, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newScrubbed(t, tt.interval)
 				check(t, s.Snapshot().Error()) // the replacement ends at the same entry
 				check(t, tt.harm(s.file(tt.files, 1)))
@@ -274,7 +274,7 @@ func TestLostSnapshotIsReplaced(t *testing.T) {
 }
 
 func TestDamageThatReturnsCausesNoTightLoop(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, replaced := newScrubbed(t, 0), -1
 		for range 10 * 60 {
 			if names, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*[0-9]")); len(names) > 0 {
@@ -291,7 +291,7 @@ func TestDamageThatReturnsCausesNoTightLoop(t *testing.T) {
 
 // Damage that a read has found is reported at once, and for as long as a start needs the file.
 func TestScrubFollowsAFailedRead(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, 1e6*time.Hour)
 		compactAndExpect := func(name string) {
 			t.Helper()
@@ -325,7 +325,7 @@ func fixedSource(source vfs.Source) func(int) vfs.Source {
 }
 
 func TestScrubJudgesErrorsOfReads(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScrubbed(t, -1).scrubber()
 		for _, suffix := range []string{".wal", ".json", ".bin"} {
 			for i, step := range []struct {
@@ -380,7 +380,7 @@ func TestScrubOvertakesSnapshots(t *testing.T) {
 		{"a damaged snapshot that stays", 1, true, false},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, damaged := newOutrun(t), ""
 				if tt.harmsLog {
 					damaged = s.file(segments, 0)
@@ -411,7 +411,7 @@ func TestScrubOvertakesSnapshots(t *testing.T) {
 
 // A scrub that is never fast enough ends too. It verifies the log, and says what it has left out.
 func TestScrubGivesUpOnSnapshots(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newOutrun(t)
 		var lines strings.Builder
 		scrub, earlier, hasReadLog := s.scrubber(), errors.New("earlier damage"), false

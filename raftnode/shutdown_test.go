@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -38,7 +37,7 @@ func (l hangingLog) StoreLogs(entries []*raft.Log) error {
 func (l hangingLog) Close() error { return l.inTurn(l.closer.Close) }
 
 func TestShutdownThatTimesOutUnlocksAfterTheLastWrite(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		options := raftwal.Options{Dir: t.TempDir(), NoSync: true}
 		store, err := raftwal.New(options)
 		check(t, err)
@@ -72,7 +71,7 @@ func TestShutdownThatTimesOutUnlocksAfterTheLastWrite(t *testing.T) {
 // withForwarder runs a test on three servers. leader is about to stop, successor will take over, and
 // forwarder is the third.
 func withForwarder(t *testing.T, test func(t *testing.T, network *simnet.Network, leader, successor, forwarder *Node)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network, ids := simnet.New(), []string{"a", "b", "c"}
 		var nodes []*Node
 		for _, id := range ids {

@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -54,7 +54,7 @@ func TestBytesDecideOnlyWithTheDefaults(t *testing.T) {
 		"another store": {raftnode.Config{Store: raftnode.Store{Log: store, Stable: store}}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				config, fsm := tt.config, new(padded)
 				fsm.size.Store(8 << 20)
 				config.Dir, config.ID, config.Logger = t.TempDir(), "a", slog.New(slog.DiscardHandler)

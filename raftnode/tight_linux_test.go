@@ -5,11 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -29,7 +29,7 @@ func TestReturningFollowerLeavesItsSpaceToTheTransfer(t *testing.T) {
 	need.Slow(t)
 	const before, after = 8 << 20, 24 << 20
 	dir, resize := smallDisk(t, 0)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes, fsms, connect, cutOff := openPadded(t, before, t.TempDir(), t.TempDir(), dir)
 		applyMany(t, nodes[0], 1, 1)
 		for _, n := range nodes {
@@ -110,7 +110,7 @@ func TestLongerLogGivesWayDuringATransfer(t *testing.T) {
 	need.Slow(t)
 	dir, resize := smallDisk(t, 0)
 	resize(70 << 20)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes, fsms, connect, cutOff := openPadded(t, 24<<20, dir, t.TempDir(), t.TempDir())
 		cutOff()
 		applyMany(t, nodes[0], 8000, 1500)
@@ -143,7 +143,7 @@ func TestSlowFollowerFillsOnlyItsOwnDisk(t *testing.T) {
 	need.Slow(t)
 	dir, resize := smallDisk(t, 0)
 	resize(16 << 20)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes, fsms, _, _ := openPadded(t, 0, t.TempDir(), t.TempDir(), dir)
 		fsms[2].applyTime.Store(int64(time.Second))
 		var wasFull bool
@@ -163,7 +163,7 @@ func TestSegmentsFitTheDiskOfTheLog(t *testing.T) {
 	logDir, _ := smallDisk(t, 0)
 	dir := t.TempDir()
 	must(t, os.Mkdir(logDir, 0o700), os.Symlink(logDir, filepath.Join(dir, "log")))
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, trans := raft.NewInmemTransport("a")
 		node, err := raftnode.Open(raftnode.Config{Dir: dir, ID: "a", Transport: trans, Logger: slog.New(slog.DiscardHandler)}, new(padded))
 		must(t, err)

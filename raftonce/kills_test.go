@@ -10,13 +10,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftonce"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -38,7 +38,7 @@ func TestLeaderKills(t *testing.T) {
 		"bbolt, 10 tickets":  {true, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, c.onBolt)
 				w.mayForget = c.limit == 10
 				w.run(c.limit)

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftonce"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -96,7 +96,7 @@ func TestPropose(t *testing.T) {
 		"restored":                    {[]error{lost, raft.ErrAbortedByRestore}, nil, raft.ErrAbortedByRestore, raft.ErrNoEffect},
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				node := &scriptedNode{errs: c.attempts, response: c.response}
@@ -112,7 +112,7 @@ func TestPropose(t *testing.T) {
 }
 
 func TestProposeEndsWithItsContext(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		node := &scriptedNode{errs: []error{raft.ErrLeadershipLost}}
@@ -137,7 +137,7 @@ func startBoltServer(t *testing.T) *rafttest.Node {
 }
 
 func TestFailedDatabaseHalts(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startBoltServer(t)
 		cmd := command{Ticket: newTicket(t, n.Raft()), Add: 5}
 		must(t, n.FSM().(*boltCounter).Close())
@@ -153,7 +153,7 @@ func TestFailedDatabaseHalts(t *testing.T) {
 }
 
 func TestRefusalStopsNoServer(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := startBoltServer(t).Raft()
 		if _, _, err := raftonce.Propose(t.Context(), r, []byte(`{"Add":1}`)); !errors.Is(err, raftonce.ErrBadTicket) {
 			t.Errorf("the error without a ticket is %v", err)
@@ -163,7 +163,7 @@ func TestRefusalStopsNoServer(t *testing.T) {
 }
 
 func TestRestoreForgetsTicketsSinceTheBackup(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := startBoltServer(t).Raft()
 		before := command{Ticket: newTicket(t, r), Add: 1}
 		propose(t, r, before)

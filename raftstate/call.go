@@ -42,7 +42,7 @@ import (
 // A restore undoes the commands that the backup lacks. A call that is still retrying may then take
 // effect in the restored state.
 func Call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R]) (R, error) {
-	return callWithEnvelope(ctx, r, command, envelope{})
+	return r.call(ctx, command, envelope{})
 }
 
 const (
@@ -85,7 +85,7 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	}
 	ctx, cancel := context.WithTimeout(ctx, longestCallOnce)
 	defer cancel()
-	return callWithEnvelope(ctx, r, command, envelope{Key: key, Keep: min(keep, maxTimerDelay) + keyMargin})
+	return r.call(ctx, command, envelope{Key: key, Keep: min(keep, maxTimerDelay) + keyMargin})
 }
 
 // An entryBuffer holds the log entry of a typical call. Propose copies it, so it can be used again.
@@ -93,10 +93,10 @@ type entryBuffer [1024]byte
 
 var entryBuffers = sync.Pool{New: func() any { return new(entryBuffer) }}
 
-// callWithEnvelope implements Call and CallOnce. It checks that a command is safe to propose,
+// call implements Call and CallOnce. It checks that a command is safe to propose,
 // proposes it, and decodes its result or rejection. env, the metadata of the call's log entry, has
 // the idempotency key of CallOnce, if any.
-func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
+func (r *Replica[S]) call[R any](ctx context.Context, command Command[S, R], env envelope) (result R, err error) {
 	cmdType, err := r.fsm.machine.commandTypeOf(command)
 	if err != nil {
 		return result, notProposedError{err}

@@ -207,7 +207,7 @@ func (c *clockLab) work(server int, d time.Duration) {
 			command.Add, command.Note = add{}, note{"timer"}
 		}
 		// Without the margin of CallOnce, keys end while the history lasts.
-		_, err := callWithEnvelope(c.context(), r, command, envelope{Key: command.Name, Keep: delay()})
+		_, err := r.call(c.context(), command, envelope{Key: command.Name, Keep: delay()})
 		must(c.t, err)
 	}
 }

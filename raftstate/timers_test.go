@@ -159,7 +159,7 @@ func callMany(c *cluster[bank], n int, call func(name string) error) {
 
 // callWithBriefKey is like CallOnce, but holds the key for no longer than keep.
 func callWithBriefKey(r *Replica[bank], key string, keep time.Duration) error {
-	_, err := callWithEnvelope(context.Background(), r, add{}, envelope{Key: key, Keep: keep})
+	_, err := r.call(context.Background(), add{}, envelope{Key: key, Keep: keep})
 	return err
 }
 

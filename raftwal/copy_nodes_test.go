@@ -3,11 +3,11 @@ package raftwal_test
 import (
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -47,7 +47,7 @@ func restoreItself(t *testing.T, leader *raft.Raft) {
 // (R20).
 func TestMoveKeepsWhatNodesNote(t *testing.T) {
 	stores := map[raft.ServerID]notedKeys{}
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
 		var members raft.Configuration
 		var nodes []*raft.Raft

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
@@ -47,7 +47,7 @@ func segmentsOn(t *testing.T, d vfs.FS) (count int) {
 
 // withRemovals runs a test on a store that has just given up most of its segments.
 func withRemovals(t *testing.T, test func(*testing.T, *Store, slowRemovals)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := slowRemovals{newDisk().Disk}
 		s, err := openStore(small, d)
 		must(t, err)

@@ -70,8 +70,7 @@ func killGroup(cmd *exec.Cmd) error {
 
 // outcome turns the exit status and the output of a peer into metrics or an error.
 func outcome(err error, stdout []byte, stderr string) (load.Metrics, error) {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == load.Unsupported {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == load.Unsupported {
 		return nil, load.ErrUnsupported
 	}
 	if err != nil {

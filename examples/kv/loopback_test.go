@@ -6,9 +6,9 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestNameWithALoopbackAddress(t *testing.T) {
@@ -30,7 +30,7 @@ func TestNameWithALoopbackAddress(t *testing.T) {
 		{self: "localhost", other: "far"},
 		{self: "far", other: "unanswered"},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			conf := config{raftAddr: tt.self + ":1", raftAdvertise: tt.self + ":1", join: []string{tt.self + ":1", tt.other + ":2"}}
 			store, err := openStore(t.TempDir(), "wal")
 			if err != nil {

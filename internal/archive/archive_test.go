@@ -16,9 +16,9 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -339,7 +339,7 @@ func TestAnnouncer(t *testing.T) {
 		check(t, strings.NewReader(large), large, false)
 	})
 	for _, size := range []int{0, 1, maxStored, blockSize - 7*512, blockSize - 7*512 + 1, 2 * blockSize} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			slow := readerFunc(func([]byte) (int, error) { time.Sleep(2 * maxDelay); return 0, io.EOF })
 			check(t, io.MultiReader(slow, strings.NewReader(filler[:size])), filler[:size], false)
 		})

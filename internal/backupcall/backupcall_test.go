@@ -10,8 +10,6 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // node is a fake Node. Backup writes state as the archive, and RestoreBackup reads len(state) bytes
@@ -36,7 +34,7 @@ func (n *node) RestoreBackup(_ context.Context, r io.Reader) error {
 
 // serve runs test in a synctest bubble, which fails if a transfer leaves a goroutine behind.
 func serve(t *testing.T, size int, test func(t *testing.T, n *node, call Caller, stop func())) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var s Server
 		n, stopping := &node{state: bytes.Repeat([]byte("s"), size), ended: make(chan error, 100)}, make(chan struct{})
 		test(t, n, func(_ context.Context, req Request) ([]byte, error) { return s.Serve(n, stopping, req) }, func() { close(stopping) })

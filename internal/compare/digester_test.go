@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // blockingSums counts the digest computations of some Digesters. Each computation blocks until the
@@ -30,7 +28,7 @@ func (s *blockingSums) digester(lock chan struct{}) *Digester {
 }
 
 func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sums := &blockingSums{release: make(chan struct{})}
 		d := sums.digester(nil)
 		for range 10 {
@@ -49,7 +47,7 @@ func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
 }
 
 func TestDigestersOfAHostTakeTurns(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sums, lock, nonce := &blockingSums{release: make(chan struct{})}, make(chan struct{}, 1), NewNonce()
 		a, b := sums.digester(lock), sums.digester(lock)
 		a.Begin(nonce)

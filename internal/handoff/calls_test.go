@@ -6,12 +6,10 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestWaitOutlastsTheCallsAndRefusesLaterOnes(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var tracker CallTracker
 		release, isOver := make(chan struct{}), false
 		tracker.Begin(CallWrite)
@@ -43,7 +41,7 @@ func (s *slowSource) Read([]byte) (int, error) { <-s.release; return 0, io.EOF }
 func (s *slowSource) Close() error             { s.closes++; return nil }
 
 func TestStopClosesAStreamOnceAndAfterItsRead(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var tracker CallTracker
 		source, stopping, errStopped := &slowSource{release: make(chan struct{})}, make(chan struct{}), errors.New("stopped")
 		stream := tracker.Stream(source, stopping, errStopped)

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // The first sender to an idle mailbox is asked to process the mailbox's events. No other sender is
@@ -83,7 +81,7 @@ func TestBoxThatIsNeverEmptyStaysSmall(t *testing.T) {
 // A sender that waits in Hand learns whether its event was taken, has expired or was refused. An
 // expired or refused event is never delivered.
 func TestHand(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := Mailbox{Summon: func() {}}
 		var outcomes [3]Outcome
 		for i, expired := range []<-chan time.Time{time.After(time.Second), nil, nil} {

@@ -4,13 +4,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // The node is locked while it waits for the filters, which would stop a virtual clock for good.
 func TestFiltersAreNotAwaitedBehindAnUnreadChannel(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h, observations := NewHub[int](nil), make(chan int)
 		defer h.Stop()
 		h.Register(1, Listener[int]{Channel: observations, Blocking: true, Filter: func(v *int) bool {

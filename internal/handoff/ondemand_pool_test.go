@@ -4,14 +4,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // Blocked tasks, however many, never delay another task. The synctest bubble also checks that an
 // idle pool has no goroutine.
 func TestBlockedTasksHoldUpNoOther(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var p Pool
 		var done atomic.Int32
 		release := make(chan struct{})

@@ -3,10 +3,10 @@ package hostcall
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // A host has a short time for its first page, and may take long for all of them.
@@ -23,7 +23,7 @@ func TestTimedPages(t *testing.T) {
 		"a host falls silent": {0, time.Hour, 1, 0, laterPageTimeout},
 		"a page is repeated":  {0, time.Second, 0, 0, time.Second},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			call := func(ctx context.Context, _ raft.ServerAddress, req Request) (Page, error) {
 				delay, group := tt.first, byte(1)
 				if len(req.After) > 0 {

@@ -4,16 +4,15 @@ import (
 	"io/fs"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestFailedLookup(t *testing.T) {
 	for number, isLost := range map[syscall.Errno]bool{syscall.EIO: true, syscall.ESTALE: true, syscall.EACCES: false} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := WatchLosses(func() error { return &fs.PathError{Op: "stat", Path: "f", Err: number} }, nil, hclog.NewNullLogger())
 			defer w.Close()
 			time.Sleep(2 * WatchInterval)
@@ -26,7 +25,7 @@ func TestFailedLookup(t *testing.T) {
 
 // A Close that waits for the check deadlocks the test.
 func TestCloseLeavesAHungCheck(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hung := make(chan error)
 		defer close(hung)
 		w := WatchLosses(func() error { return <-hung }, nil, hclog.NewNullLogger())

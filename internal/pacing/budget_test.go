@@ -4,8 +4,6 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestHoldersThatAreStuckLeaveRoom(t *testing.T) {
@@ -59,7 +57,7 @@ func TestShareGrowsWhenOthersShrink(t *testing.T) {
 }
 
 func TestLaneAdmitsInOrder(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lane, left := NewLane(10), make(chan struct{})
 		first := lane.Open()
 		first.Add(100) // more than the lane's capacity of 10

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -152,7 +152,7 @@ func TestFullDisk(t *testing.T) {
 // When a command does not fit on the disk, a vote in the same flush still succeeds, and so do
 // later, smaller commands.
 func TestCommandThatDoesNotFit(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := crashtest.NewDisk()
 		d.Room = 60 << 10
 		fsys := &quickFS{FS: d}
@@ -171,7 +171,7 @@ func TestCommandThatDoesNotFit(t *testing.T) {
 // The flusher does not wait for the logger. Writes get their results while the disk fills up and
 // has space again, and Close waits until the lines are logged, in order.
 func TestBlockedLoggerStopsNoWrite(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := crashtest.NewDisk()
 		// Each line blocks the logger until the test reads from the pipe.
 		lines, output := io.Pipe()

@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/raft/internal/metrics"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
@@ -141,7 +140,7 @@ func start(t *testing.T, call func() error) (isDone func() bool) {
 // Writes that arrive during a flush share the next one. Reads and Stats do not wait for the flush,
 // but Close does.
 func TestSharedFlush(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
 		l := open(t, t.TempDir(), Options{FS: fsys})
 		a := storeOf(t, l, "a")
@@ -170,7 +169,7 @@ func TestSharedFlush(t *testing.T) {
 
 // A large write does not hold up the writes of other groups, and a vote overtakes queued entries.
 func TestFairness(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
 		l := open(t, t.TempDir(), Options{FS: fsys})
 		large, modest, voter := storeOf(t, l, "large"), storeOf(t, l, "modest"), storeOf(t, l, "voter")
@@ -199,7 +198,7 @@ func TestFairness(t *testing.T) {
 // If a group deletes a prefix of its log while an earlier record is being flushed, that record does
 // not bring the prefix back.
 func TestDeletionDuringFlush(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fsys := &quickFS{FS: crashtest.NewDisk()}
 		l := open(t, "d", small(fsys))
 		s := storeOf(t, l, "a")
@@ -303,7 +302,7 @@ func TestPiecesGrow(t *testing.T) {
 
 // A write that begins a segment waits for the new file and for the fsync of the directory.
 func TestFlushTimesIncludeANewSegment(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d, times := crashtest.NewDisk(), &metrics.NewTotals(time.Now(), nil).DiskWrites
 		options := small(d)
 		options.FlushTimes = times

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -123,7 +123,7 @@ func TestDirectoryThatIsMadeAgainBecomesDurable(t *testing.T) {
 func TestPruningIsRetried(t *testing.T) {
 	for _, failing := range [][2]string{{"readdir", snapshotsDir}, {"open", metaName}, {"open", stateName}, {"rename"}, {"opendir"}, {"remove"}} {
 		t.Run(failing[0]+" "+failing[1], func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, d := openShort(t)
 				finished(t, s, 1)
 				base := finished(t, s, 2)

@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/msgpack"
 	"github.com/hashicorp/raft/internal/testkit/pipenet"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // rollCall is a Protocol whose requests have no content, and whose responses name their sender.
@@ -154,7 +153,7 @@ func TestGroupsShareDials(t *testing.T) {
 		"another host": {func() (net.Conn, error) { return answerAs("c") }, nil, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCaller(t, tt.host, tt.secure)
 				calls := []func() error{c.call, c.callAnyone, c.callWithLarge}
 				repeat(callerTimeout, calls...)
@@ -177,7 +176,7 @@ func TestGroupsShareDials(t *testing.T) {
 // No call waits at the start of an outage, when a refused dial tells that a leader is gone. Later,
 // a call finds a host that has returned within 100 ms.
 func TestOutageDelaysLittle(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCaller(t, refuse, nil)
 		for range 2 {
 			c.host.Store(refuse)
@@ -211,7 +210,7 @@ func TestCloseDuringOutage(t *testing.T) {
 		func(c *caller) error { return c.group.Close() },
 		func(c *caller) error { return c.net.Close() },
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCaller(t, refuse, nil)
 			repeat(2*callerTimeout, c.call)
 			var calls sync.WaitGroup
@@ -228,7 +227,7 @@ func TestCloseDuringOutage(t *testing.T) {
 
 // Nothing is kept about a host that nobody calls any more.
 func TestOutageIsForgotten(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCaller(t, refuse, nil)
 		repeat(2*callerTimeout, c.call, c.callAnyone)
 		time.Sleep(outageMemory)

@@ -40,8 +40,7 @@ func (n *Transport) shakeHands(id, addr string) error {
 	if conn != nil {
 		conn.Close()
 	}
-	var unverified *tls.CertificateVerificationError
-	if errors.As(err, &unverified) || isAlert(err) {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok || isAlert(err) {
 		return err
 	}
 	return nil

@@ -3,8 +3,6 @@ package transport
 import (
 	"testing"
 	"testing/synctest"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // Wait blocks while the number or the total size of unanswered requests is at its limit. It returns
@@ -19,7 +17,7 @@ func TestUnansweredWaits(t *testing.T) {
 		"bytes": func(u *Unanswered) { u.Add(1); u.Add(MaxUnansweredBytes - 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				u, dead := NewUnanswered(), make(chan struct{})
 				if !u.Wait(dead) {
 					t.Fatal("Wait returned false although no request is unanswered")

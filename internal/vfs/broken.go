@@ -29,8 +29,8 @@ func IsBroken(err error) bool {
 	if err == nil || errors.Is(err, syscall.EIO) {
 		return err != nil
 	}
-	var number syscall.Errno
-	if !errors.As(err, &number) || errors.As(err, new(*net.OpError)) {
+	number, ok := errors.AsType[syscall.Errno](err)
+	if !ok || errors.As(err, new(*net.OpError)) {
 		return false
 	}
 	var file *fs.PathError

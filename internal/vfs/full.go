@@ -15,8 +15,8 @@ func IsFull(err error) bool {
 	if err == nil {
 		return false // a shortcut: every write calls IsFull, and errors.As allocates
 	}
-	var number syscall.Errno
-	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)
+	number, ok := errors.AsType[syscall.Errno](err)
+	return ok && slices.Contains(fullErrors, number) && !IsBroken(err)
 }
 
 // FullErrors returns the errnos for which [IsFull] is true.

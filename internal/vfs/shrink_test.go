@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // slowlyFreed is a file of which each step frees a part in a second.
@@ -29,7 +27,7 @@ func TestShrinkerSteps(t *testing.T) {
 		{"until Finish", func(s *Shrinker, _ *atomic.Bool) { s.Finish() }, [2]int64{5, 0}},
 		{"until space is short", func(_ *Shrinker, isFull *atomic.Bool) { isFull.Store(true); time.Sleep(time.Second) }, [2]int64{5, 0}},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var s Shrinker
 			var isFull atomic.Bool
 			var files [2]slowlyFreed

@@ -15,8 +15,8 @@ import (
 // because of a missing permission, too many open files or an I/O error. Such an error says nothing
 // about the data, so the caller must call the data neither damaged nor lost.
 func IsUnreadable(err error) bool {
-	var number syscall.Errno
-	if !errors.As(err, &number) {
+	number, ok := errors.AsType[syscall.Errno](err)
+	if !ok {
 		return errors.Is(err, fs.ErrPermission)
 	}
 	return !errors.Is(number, fs.ErrNotExist) && !slices.Contains(contentErrors, number)

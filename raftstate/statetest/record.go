@@ -10,10 +10,10 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftstate/internal/inside"
 )
 
@@ -33,7 +33,7 @@ func (s *service) checkAlone(t *testing.T, dir string) (*recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	race.Synctest(t, func(*testing.T) { err = s.repeat(current) }) // The bubble has another clock.
+	synctest.Test(t, func(*testing.T) { err = s.repeat(current) }) // The bubble has another clock.
 	if err != nil {
 		return nil, fmt.Errorf("a command is not deterministic, so look for clocks, random numbers, global variables and Go maps: %w", err)
 	}

@@ -45,8 +45,7 @@ func (r *run) tick() {
 	if s := r.leader(); s != nil {
 		r.clients.send(s.Raft, r.commandSize())
 	}
-	time.Sleep(interval)
-	synctest.Wait()
+	synctest.Sleep(interval)
 	r.measureIfDue()
 }
 

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"runtime/metrics"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -44,7 +45,7 @@ func runTrials(t *testing.T, trials []trial) {
 		switch chosen {
 		case trial.name:
 			go limitMemory()
-			race.Synctest(t, trial.run)
+			synctest.Test(t, trial.run)
 		case "":
 			t.Run(trial.name, func(t *testing.T) {
 				t.Parallel()

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
@@ -36,7 +36,7 @@ func TestNoConditionIsOlderThanItsProcess(t *testing.T) {
 func TestSlowDiskIsForgotten(t *testing.T) {
 	need.Slow(t)
 	for _, layout := range []healthlab.Layout{{Servers: 3}, {Servers: 3, Hosts: true}} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := healthlab.New(layout)
 			s := l.Others(l.Leader())[0]
 			caseOf(health.DiskSlow).Cause(l, s)

@@ -6,13 +6,13 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
@@ -26,7 +26,7 @@ func TestHealthyClusters(t *testing.T) {
 		span := min(left, 10*time.Minute)
 		left -= span
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) { runHealthy(t, rand.New(rand.NewPCG(seed, 1)), span) })
+			synctest.Test(t, func(t *testing.T) { runHealthy(t, rand.New(rand.NewPCG(seed, 1)), span) })
 		})
 	}
 }

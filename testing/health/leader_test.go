@@ -3,19 +3,19 @@ package health_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests the decisions that the leader and elections take from the conditions.
 
 // withVoters runs a test on a cluster that has the given number of voters.
 func withVoters(t *testing.T, voters int, test func(t *testing.T, l *healthlab.Lab, leader *healthlab.Server)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := healthlab.New(healthlab.Layout{Servers: 3})
 		defer func() {
 			if err := l.Close(); err != nil {

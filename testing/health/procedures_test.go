@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 var variations = flag.Int("variations", 10, "how many variations TestProcedures plays")
@@ -21,7 +21,7 @@ func TestProcedures(t *testing.T) {
 		p := healthlab.Procedures[seed%len(healthlab.Procedures)]
 		t.Run(fmt.Sprint(p.Name, " ", seed), func(t *testing.T) {
 			t.Parallel()
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var logger *slog.Logger
 				if *showLogs {
 					logger = slog.New(slog.NewTextHandler(t.Output(), nil))

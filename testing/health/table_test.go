@@ -17,12 +17,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
@@ -65,7 +65,7 @@ func cellsOf(c healthlab.Case) (row []cell) {
 
 // play runs a cell in virtual time, and returns what was wrong.
 func (c cell) play(t *testing.T) (wrong error) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if *showLogs {
 			c.layout.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 		}
@@ -196,7 +196,7 @@ func TestChecksFindPlantedFaults(t *testing.T) {
 // On hosts a lost packet also stops the heartbeats. If the majority needs that line, a new leader
 // follows every second, and none of them commits.
 func TestLeadersThatNeverCommit(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := healthlab.New(healthlab.Layout{Servers: 3, Hosts: true})
 		followers := l.Others(l.Leader())
 		caseOf(health.Down).Cause(l, followers[0])

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // This file tests the counters and histograms of the admin handlers.
@@ -23,7 +23,7 @@ import (
 func onServersAndHosts(t *testing.T, test func(t *testing.T, l *healthlab.Lab)) {
 	for name, hosts := range map[string]bool{"servers": false, "hosts": true} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := healthlab.New(healthlab.Layout{Servers: 3, Hosts: hosts})
 				defer func() {
 					if err := l.Close(); err != nil {

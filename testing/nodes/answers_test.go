@@ -4,11 +4,11 @@ import (
 	"context"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -29,7 +29,7 @@ func TestAwaitAnswers(t *testing.T) {
 		{"another request", raft.ForwardAddServer, time.Minute, time.Hour, false, 0, 2 * arrival},
 	} {
 		for _, isShared := range []bool{false, true} {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				network := simnet.New()
 				network.SetRate("a", "b", 1<<20)
 				listen := func(addr string) *raft.NetworkTransport {

@@ -19,7 +19,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -73,7 +72,7 @@ type node struct {
 // bubble runs a test on a bootstrapped cluster in virtual time, and then shuts all nodes down.
 func bubble(t *testing.T, opts options, test func(t *testing.T, c *cluster)) {
 	t.Helper()
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if opts.size == 0 && !opts.isEmpty {
 			opts.size = 3
 		}

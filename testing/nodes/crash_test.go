@@ -18,7 +18,6 @@ import (
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -412,7 +411,7 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 // backup and restarts. Throughout, crashAlone records the disk states that a crash could leave. It
 // then starts a node on each of these states, and returns the first error.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)
 		if onDisk {
 			w.disk = &diskJournal{w: w}
@@ -492,7 +491,7 @@ func TestNodeCrashInInstall(t *testing.T) {
 }
 
 func crashInInstall(t *testing.T, onDisk bool) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		net.SetLatency(time.Millisecond, time.Millisecond)
 		var config raft.Configuration

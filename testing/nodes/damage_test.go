@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -22,7 +23,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -155,7 +155,7 @@ func apply(servers []*fileServer, command string) (commands string, err error) {
 // live runs n servers, each in its own subdirectory of dir. They apply some commands, take a
 // snapshot and stop.
 func live(t *testing.T, open func(string) (fileStore, error), dir string, n int, name string) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		var servers []*fileServer
 		for i := range n {
@@ -311,7 +311,7 @@ func resume(t *testing.T, open func(string) (fileStore, error), dir string, n in
 			want = append(want, fmt.Sprint(name, i))
 		}
 	}
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		var servers []*fileServer
 		result = "nothing lost"

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -79,7 +79,7 @@ func TestFailedFlush(t *testing.T) {
 		// Covers the flushes of entries, of a new segment, and of its directory.
 		for after := range 5 {
 			t.Run(fmt.Sprintf("%v after %d", failure, after), func(t *testing.T) {
-				race.Synctest(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					disk := crashtest.NewDisk()
 					s := startOnDisk(t, disk, nil)
 					if err := s.write(58); err != nil { // almost fills a segment

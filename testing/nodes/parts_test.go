@@ -15,11 +15,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -415,7 +415,7 @@ func TestStableStoresOfOthers(t *testing.T) {
 		store := raft.NewInmemStore()
 		stable := wrap(store)
 		t.Run(fmt.Sprintf("%T", stable), func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				conf := raft.DefaultConfig()
 				conf.LocalID, conf.LogOutput = "a", io.Discard
 				snaps := raft.NewInmemSnapshotStore()

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -97,7 +97,7 @@ func startLogging(t *testing.T, id raft.ServerID, trans raft.Transport, fsm raft
 func TestStatusQuotesNoErrorOfAnFSM(t *testing.T) {
 	for _, method := range []string{"Apply", "Snapshot", "Persist", "Restore", "Digest", "LastDurable"} {
 		t.Run(method, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var fsm raft.FSM = quotingFSM{method}
 				if method == "LastDurable" {
 					fsm = new(quotingDatabase)
@@ -134,7 +134,7 @@ func TestStatusQuotesNoErrorOfAnFSM(t *testing.T) {
 
 // hashicorp/raft answers a snapshot with the error of its FSM.
 func TestStatusQuotesNoErrorOfAnOlderFollower(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network, log := new(rafttest.StreamNetwork), new(logText)
 		leader := startLogging(t, "a", refusedSnapshots{network.Transport("a")}, quotingFSM{}, log, "a")
 		startLogging(t, "b", network.Transport("b"), quotingFSM{}, io.Discard)
@@ -156,7 +156,7 @@ func (refusedSnapshots) InstallSnapshot(raft.ServerID, raft.ServerAddress, *raft
 }
 
 func TestIDForgesNoLineWhileAServerWaits(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network, log := new(rafttest.StreamNetwork), new(logText)
 		for _, address := range []string{"a", "b"} {
 			startLogging(t, "n1\x1b[2J\n[ERROR] forged", network.Transport(address), nil, log, "a", "b")

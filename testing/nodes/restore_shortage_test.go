@@ -13,19 +13,19 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // restoreDuring restores a backup while fault fails operations on the disk, and checks that the
 // server then goes on with its previous state.
 func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Duration) bool, check func(*raft.Raft, error)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {
 			if t.Helper(); err != nil {
 				t.Fatal(err)

@@ -2,11 +2,11 @@ package nodes
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -14,7 +14,7 @@ import (
 // was the leader.
 func TestSamples(t *testing.T) {
 	need.Slow(t)
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
 			Peers: 1, Bootstrap: true, Seed: 1,
 			MakeDisk: func(raft.ServerID) (*rafttest.Disk, error) { return rafttest.NewMemDisk(1), nil },

@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -268,7 +267,7 @@ func (s leisurelyStore) StoreLogs(entries []*raft.Log) error {
 }
 
 func TestShutdownBlamesNoWriteForASlowRequest(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Hour)
 		conf, store, snaps := raft.DefaultConfig(), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 		conf.LocalID, conf.Logger = "a", hclog.NewNullLogger()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -356,7 +355,7 @@ func TestNodeCatchUp(t *testing.T) {
 // already queued (R16). A later write would land after a gap, or after entries that should have
 // been deleted, and the next start would mistake the result for a valid log.
 func TestNoWriteAfterAFatalWrite(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conf := raft.DefaultConfig()
 		conf.LocalID, conf.LogOutput = "a", io.Discard
 		store := &lastWrite{InmemStore: raft.NewInmemStore()}

@@ -3,12 +3,12 @@ package rafttest
 import (
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // These tests run the conformance suites on this module's own implementations.
@@ -130,7 +130,7 @@ func TestCheckTransportOfNetwork(t *testing.T) {
 	})
 	for _, c := range s {
 		t.Run(c.name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 || v.skipped != "" {
 					t.Errorf("%s\nskipped: %s", v.report(c), v.skipped)
 				}

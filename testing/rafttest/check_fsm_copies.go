@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sort"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -53,7 +53,7 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {
 		defer func() { _ = recover() }() // synctest panics if goroutines are left
-		race.Synctest(m.t, func(*testing.T) {
+		synctest.Test(m.t, func(*testing.T) {
 			defer close(done)
 			time.Sleep(age)
 			outside := m.made

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // faultyTransport is a correct transport, unless a test sets one of its function fields to
@@ -492,7 +492,7 @@ func (c halfDuplexConn) inTurn(call func([]byte) (int, error), b []byte) (int, e
 }
 
 func TestCheckTransportFindsAHalfDuplexStreamLayer(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var network StreamNetwork
 		s := transportSuite(func(n int, timeout time.Duration) (all []raft.Transport, _ error) {
 			for i := range n {

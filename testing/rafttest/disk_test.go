@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 var errFull = errors.New("no space left")
@@ -63,7 +62,7 @@ func must(t *testing.T, err error) {
 func onDisks(t *testing.T, test func(t *testing.T, d *Disk)) {
 	t.Helper()
 	for seed := range uint64(50) {
-		race.Synctest(t, func(t *testing.T) { test(t, NewMemDisk(seed)) })
+		synctest.Test(t, func(t *testing.T) { test(t, NewMemDisk(seed)) })
 	}
 }
 
@@ -139,7 +138,7 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 // already reached the underlying store.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			store := raft.NewInmemStore()
 			d := NewDisk(slowLogs{store}, store, raft.NewInmemSnapshotStore(), 2)
 			if hang {
@@ -392,7 +391,7 @@ func TestDiskHang(t *testing.T) {
 	writes := []string{"StoreLog", "StoreLogs", "DeleteRange", "Set", "SetUint64", "SetAll", "Create", "sink.Write", "sink.Close"}
 	for name, end := range map[string]func(*Disk){"release": (*Disk).Release, "crash": (*Disk).Crash} {
 		t.Run(name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				d, _ := spiedDisk(t)
 				calls := storeCalls(t, d)
 				outcomes := make(chan error)
@@ -422,7 +421,7 @@ func TestDiskHang(t *testing.T) {
 }
 
 func TestDiskLatency(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d, _ := spiedDisk(t)
 		calls := storeCalls(t, d)
 		d.SetLatency(time.Second, time.Second)

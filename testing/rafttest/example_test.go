@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -146,7 +146,7 @@ func ExampleModel() {
 // This example tests a service's FSM on five servers, in virtual time. Messages are lost and
 // duplicated while leaders crash, and no acknowledged word may be lost.
 func TestExampleService(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
 			Peers:       5,
 			Bootstrap:   true,

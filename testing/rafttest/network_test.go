@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // party is a fake server that records the term of each request, and answers with the same
@@ -74,7 +73,7 @@ func (p *party) ask(to *party, term uint64) (time.Duration, error) {
 // onNetwork runs a test in a synctest bubble, on a network with three fake servers.
 func onNetwork(t *testing.T, test func(t *testing.T, n *Network, a, b, c *party)) {
 	t.Helper()
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		test(t, n, join(t, n, "a"), join(t, n, "b"), join(t, n, "c"))
 	})
@@ -246,8 +245,7 @@ func TestNetworkDuplication(t *testing.T) {
 			expectOutcome(t, a, b, term, nil, 0)
 		}
 		expectSeen(t, b, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
-		time.Sleep(maxLateness)
-		synctest.Wait()
+		synctest.Sleep(maxLateness)
 		repeats := b.got()[10:]
 		if slices.IsSorted(repeats) {
 			t.Errorf("repeats come in order: %v", repeats)
@@ -263,8 +261,7 @@ func TestNetworkDuplication(t *testing.T) {
 			time.AfterFunc(time.Nanosecond, func() { n.SetLoss(0) })
 			expectOutcome(t, a, b, term, errTimeout, requestTimeout)
 		}
-		time.Sleep(maxLateness)
-		synctest.Wait()
+		synctest.Sleep(maxLateness)
 		if got := b.got()[20:]; len(got) != 10 {
 			t.Errorf("repeats of lost requests: %v", got)
 		}
@@ -299,7 +296,7 @@ func TestNetworkStall(t *testing.T) {
 
 // Requests to a server that does not read its Consumer channel are queued, and none is lost.
 func TestNetworkBacklog(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		a, lazy := join(t, n, "a"), &party{endpoint: n.join("lazy")}
 		defer lazy.close()
@@ -474,8 +471,7 @@ func TestNetworkPipelineStall(t *testing.T) {
 		time.AfterFunc(20*time.Millisecond, func() { n.Stall("b") })
 		time.AfterFunc(200*time.Millisecond, func() { n.Resume("b") })
 		_, futures := pipe(t, a, b, 100)
-		time.Sleep(50 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(50 * time.Millisecond)
 		if got := len(b.got()); got > 30 {
 			t.Errorf("%d requests have arrived at a stalled server", got)
 		}
@@ -557,7 +553,7 @@ func TestNetworkFaultsReachBothEndsOfSnapshot(t *testing.T) {
 		{"source fails", io.MultiReader(bytes.NewReader(state[:size/2+1]), errReader{broken}), func(*Network) {}, broken, broken, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			race.Synctest(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				n := NewNetwork(1)
 				n.SetDuplication(1) // snapshots must be exempt from duplication
 				sender := n.join("sender")
@@ -597,7 +593,7 @@ func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
 // The receiver cannot read from the sender's reader once the sender's call has returned.
 func TestNetworkSnapshotRevoked(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		sender := n.join("sender")
 		t.Cleanup(sender.close)

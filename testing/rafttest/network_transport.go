@@ -209,23 +209,23 @@ func (e *endpoint) pump() {
 }
 
 func (e *endpoint) Forward(ctx context.Context, _ raft.ServerID, to raft.ServerAddress, args *raft.ForwardRequest, resp *raft.ForwardResponse) error {
-	return callUntil(e, to, ctx.Done(), args, nil, resp)
+	return e.callUntil(to, ctx.Done(), args, nil, resp)
 }
 
 func (e *endpoint) AppendEntries(_ raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	return call(e, to, requestTimeout, args, nil, resp)
+	return e.call(to, requestTimeout, args, nil, resp)
 }
 
 func (e *endpoint) RequestVote(_ raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return call(e, to, requestTimeout, args, nil, resp)
+	return e.call(to, requestTimeout, args, nil, resp)
 }
 
 func (e *endpoint) RequestPreVote(_ raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return call(e, to, requestTimeout, args, nil, resp)
+	return e.call(to, requestTimeout, args, nil, resp)
 }
 
 func (e *endpoint) TimeoutNow(_ raft.ServerID, to raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return call(e, to, requestTimeout, args, nil, resp)
+	return e.call(to, requestTimeout, args, nil, resp)
 }
 
 func (e *endpoint) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
@@ -234,17 +234,17 @@ func (e *endpoint) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, args 
 	}
 	s := newSnapshotStream(e.net, link{e.addr, to}, io.LimitReader(data, args.Size))
 	defer s.end()
-	return call(e, to, snapshotTimeout, args, s, resp)
+	return e.call(to, snapshotTimeout, args, s, resp)
 }
 
 // call sends a request, waits at most limit for the response, and copies the response into resp.
-func call[R any](e *endpoint, to raft.ServerAddress, limit time.Duration, args any, data *snapshotStream, resp *R) error {
+func (e *endpoint) call[R any](to raft.ServerAddress, limit time.Duration, args any, data *snapshotStream, resp *R) error {
 	expired := make(chan struct{})
 	defer time.AfterFunc(limit, func() { close(expired) }).Stop()
-	return callUntil(e, to, expired, args, data, resp)
+	return e.callUntil(to, expired, args, data, resp)
 }
 
-func callUntil[R any](e *endpoint, to raft.ServerAddress, expired <-chan struct{}, args any, data *snapshotStream, resp *R) error {
+func (e *endpoint) callUntil[R any](to raft.ServerAddress, expired <-chan struct{}, args any, data *snapshotStream, resp *R) error {
 	x := newRoundTrip(e, to, args, &stream{net: e.net}, &stream{net: e.net})
 	x.data = data
 	if err := x.begin(); err != nil {

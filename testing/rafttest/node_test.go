@@ -9,14 +9,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
 // inBubble runs a test with a cluster in memory, bootstrapped and in virtual time.
 func inBubble(t *testing.T, opts MakeClusterOpts, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		opts.Bootstrap, opts.Seed = true, 1
 		if opts.MakeDisk == nil {
 			opts.MakeDisk = func(raft.ServerID) (*Disk, error) { return NewMemDisk(1), nil }
@@ -231,7 +230,7 @@ func TestMakeDiskFails(t *testing.T) {
 // Merged networks share their state, so a fault set on either one affects all servers. The two
 // groups of servers stay partitioned until Heal.
 func TestMergeNetworks(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := NewNetwork(1), NewNetwork(2)
 		x, y := join(t, a, "x"), join(t, b, "y")
 		b.SetLatency(time.Millisecond, time.Millisecond)
@@ -270,7 +269,7 @@ func TestHeldFSM(t *testing.T) {
 		{storingFSM{}, false, true},
 		{bothFSM{}, true, true},
 	} {
-		race.Synctest(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var g gate.Gate
 			g.Hold()
 			held := heldBy(tt.fsm, &g)

@@ -172,8 +172,8 @@ func TestSimulateFindsAForgottenGate(t *testing.T) {
 				Command: func(rng *rand.Rand, _ int) []byte { return sim.Pick(rng, []byte("new=1"), tableCommand(rng)) },
 				Upgrade: &Upgrade{NewVersion: 1, OldFSM: tt.old, OldCommand: old},
 			})
-			var v *Violation
-			if !errors.As(err, &v) || v.Property != ungated || !strings.Contains(v.Detail, tt.want) {
+			v, ok := errors.AsType[*Violation](err)
+			if !ok || v.Property != ungated || !strings.Contains(v.Detail, tt.want) {
 				t.Errorf("found %v, want %s", err, tt.want)
 			}
 		})

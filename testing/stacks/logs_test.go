@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/rs/zerolog"
 	"go.uber.org/zap"
 	"go.uber.org/zap/exp/zapslog"
@@ -40,7 +40,7 @@ func TestLogLinesArePlain(t *testing.T) {
 		zapslog.NewHandler(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(&ofZap), zap.DebugLevel),
 			zapslog.AddStacktraceAt(slog.LevelError+1)),
 		zerolog.NewSlogHandler(zerolog.New(&ofZerolog).With().Timestamp().Logger())))
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, logger, 100)
 		for _, id := range []string{c.follower(t), c.leader(t)} {
 			c.Isolate(id)

@@ -9,7 +9,7 @@
 //	go build -o .bin/stall ./testing/stall
 //	go test -exec "$PWD/.bin/stall" -count 20 -run TestRaftctl ./raftadmin
 //
-// Tests in virtual time are skipped, and so are those that call [pauses.Skip].
+// Tests that call [pauses.Skip] are skipped.
 package main
 
 import (

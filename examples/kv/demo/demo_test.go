@@ -16,9 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // tree makes a directory with n small files below src, and one large file outside src.
@@ -279,7 +278,7 @@ func TestReadBackFindsLoss(t *testing.T) {
 
 // The longest wait counts a write that was under way at the kill, even if a later one overtakes it.
 func TestWaitAcrossKill(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLoad(2)
 		endEarlier := l.timeWrite()
 		time.Sleep(time.Hour)

@@ -43,8 +43,7 @@ func InChild(t *testing.T, part func(dir string)) (dir string) {
 	cmd := exec.Command(os.Args[0], "-test.run="+strings.Join(path, "/"), "-test.count=1", "-test.timeout=3m")
 	cmd.Env = append(os.Environ(), childDir+"="+dir)
 	out, err := cmd.CombinedOutput()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == skipped {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == skipped {
 		t.Skip("skipped in the child")
 	}
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -43,7 +43,7 @@ type Start func(t *testing.T, network *simnet.Network, flush time.Duration) (lea
 
 // Run runs a test in virtual time, with a network that has the place's round trip.
 func (p Place) Run(t *testing.T, test func(*testing.T, *simnet.Network)) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Hour) }) // let dials and calls time out
 		network := simnet.New()
 		network.SetLatency(p.RoundTrip / 2)

@@ -3,9 +3,7 @@
 package pauses
 
 import (
-	"bytes"
 	"os"
-	"runtime/debug"
 	"strconv"
 	"testing"
 	"time"
@@ -23,15 +21,6 @@ func Skip(t testing.TB, reason string) {
 	t.Helper()
 	if isPaused() {
 		t.Skip("this test does not run with pauses: " + reason)
-	}
-}
-
-// SkipVirtual is like [Skip] for a test that is about to enter virtual time. It does nothing on
-// another goroutine than the test's own, where a skip would look like a call that never returns.
-func SkipVirtual(t testing.TB) {
-	t.Helper()
-	if isPaused() && bytes.Contains(debug.Stack(), []byte("testing.tRunner(")) {
-		Skip(t, "virtual time does not notice them")
 	}
 }
 

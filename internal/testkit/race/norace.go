@@ -1,8 +1,7 @@
 //go:build !race
 
 // Package race adapts tests to the race detector. [Enabled] lets slow tests do less work under the
-// detector, and [Skip] leaves a test out. [Synctest] runs a synctest bubble in a way that avoids a
-// crash in the Go runtime.
+// detector, and [Skip] leaves a test out.
 package race
 
 // Enabled reports whether the program was built with the race detector.

@@ -6,13 +6,12 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestFaultsDelayBytes(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := New()
 		a, b := n.Listen("a"), n.Listen("b")
 		defer a.Close()

@@ -4,13 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 func TestAgenda(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var a Agenda
 		var did []string
 		start := time.Now()

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/pauses"
-	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // hungAfter is the real time after which a simulation prints a warning that it may be deadlocked.
@@ -17,7 +15,6 @@ const hungAfter = 3 * time.Minute
 // RunBubble is like [synctest.Test], but returns an error instead of panicking or ending the
 // calling goroutine, so that the caller can still produce a report.
 func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
-	pauses.SkipVirtual(t)
 	defer time.AfterFunc(hungAfter, func() {
 		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a mutex that is never unlocked, which stops virtual time\n",
 			seed, hungAfter)
@@ -31,7 +28,7 @@ func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 				err = fmt.Errorf("rafttest: goroutines are left behind, for example an Apply that never returns or a goroutine that the FSM never stops: %v", v)
 			}
 		}()
-		race.Synctest(t, f)
+		synctest.Test(t, f)
 		err = nil
 	}()
 	<-done

@@ -209,7 +209,7 @@ func (g *simGroup) checkHistory() {
 			return a == nil && b == nil || f.opts.Equal(a, b)
 		},
 	}
-	if v := new(rafttest.Violation); errors.As(model.Check(ops, log), &v) {
+	if v, ok := errors.AsType[*rafttest.Violation](model.Check(ops, log)); ok {
 		f.fail(v.Property, "%s: %s", g, v.Detail)
 	}
 	for _, fsm := range replays {

@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/testkit/pipenet"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -93,7 +93,7 @@ func groupWords(group string, first, last int) string {
 // runs in virtual time.
 func runHost(t *testing.T, dir string, use func(*testing.T, *raftgroups.Host)) {
 	t.Helper()
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		host, err := raftgroups.Open(raftgroups.Config{
 			ID: "n1", Dir: dir, Logger: slog.New(slog.DiscardHandler),
 			Stream: new(pipenet.Network[raft.ServerAddress]).Listen("n1.example:7000"),

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
 )
@@ -83,7 +83,7 @@ func TestReleasedState(t *testing.T) {
 
 // runShelf runs a server on dir in virtual time, which always starts at the same moment.
 func runShelf(t *testing.T, dir string, use func(*testing.T, *raftstate.Replica[shelf])) {
-	race.Synctest(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, transport := raft.NewInmemTransport("n1")
 		r, err := shelfMachine.Open(raftnode.Config{ID: "n1", Dir: dir, Transport: transport, Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)

@@ -77,7 +77,7 @@ func TestMain(m *testing.M) {
 			return
 		}
 		err := runRackAndTests()
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		if _, ok := errors.AsType[*exec.ExitError](err); ok {
 			fmt.Println(err)
 			os.Exit(1)
 		} else if err != nil {

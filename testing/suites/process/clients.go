@@ -173,7 +173,7 @@ func (c *clients) ask(n *node, o *op) error {
 		return err
 	}
 	resp, err := c.http.Do(req)
-	if dial := (*net.OpError)(nil); errors.As(err, &dial) && dial.Op == "dial" {
+	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
 		o.Outcome = refused // nothing was sent
 		return err
 	} else if err != nil {

@@ -219,7 +219,7 @@ func (n *nemesis) finish() {
 	time.Sleep(time.Minute)
 	for _, m := range n.machines() {
 		for group, err := range m.fleet().lastReconcile.Load().pendingByGroup {
-			if errors.As(err, new(*raftgroups.HalfRemovedError)) { // A kill has ended an erasure on a full disk.
+			if _, ok := errors.AsType[*raftgroups.HalfRemovedError](err); ok { // A kill has ended an erasure on a full disk.
 				n.await(func() error { return m.fleet().Discard(n.Context(), group, false) })
 			}
 		}

@@ -67,7 +67,7 @@ func finish(result any) {
 }
 
 // inVirtualTime calls run in a synctest bubble, which only a test can create. It uses one thread,
-// because the race detector can crash when two threads fire a bubble's timers.
+// because in virtual time further threads mostly spin.
 func inVirtualTime(run func()) {
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(400)
