@@ -38,7 +38,7 @@ type Options struct {
 	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log:
 	// the free list is a map and is kept in memory only. If BoltOptions is not nil, its zero fields
 	// get bbolt's defaults, except that an empty FreelistType selects the map. BoltOptions.NoSync
-	// has no effect, and neither has the NoStatistics of bbolt v1.5.0.
+	// and BoltOptions.NoStatistics have no effect.
 	BoltOptions *bbolt.Options
 
 	// NoSync skips the fsync of each transaction. A crash of the machine may then make the node

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/vfs"
+	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // After the error that bbolt returns for a full disk on Windows, the store opens its file again.
@@ -47,17 +49,18 @@ func TestFullDiskTakesTheMapping(t *testing.T) {
 	}
 }
 
-// From v1.5 on, bbolt refuses a transaction that would take the file beyond Options.MaxSize.
+// At its MaxSize the file is like a full disk: entries are refused, and the store remains usable.
 func TestMaxSizeIsAFullDisk(t *testing.T) {
-	s, err := New(Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
-	if err != nil {
-		t.Fatal(err)
+	const maxSize = 16 << 20
+	path := filepath.Join(t.TempDir(), "raft.db")
+	s := open(t, Options{Path: path, NoSync: true, BoltOptions: &bbolt.Options{MaxSize: maxSize}})
+	store := func(index uint64, size int) error {
+		return s.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, size)})
 	}
-	defer s.Close()
-	if err := s.judge(errors.New("database reached maximum size")); !vfs.IsFull(err) {
-		t.Errorf("the error is %q", err)
+	must(t, store(1, 1<<20))
+	if err := store(2, maxSize); !vfs.IsFull(err) || !errors.Is(err, bolterrors.ErrMaxSizeReached) {
+		t.Errorf("an entry that does not fit returned %v, want a full disk", err)
 	}
-	if err := s.StoreLog(&raft.Log{Index: 1, Term: 1}); err != nil {
-		t.Error(err)
-	}
+	must(t, s.SetUint64([]byte("CurrentTerm"), 2), store(2, 1<<20), s.Close())
+	must(t, open(t, Options{Path: path}).GetLog(2, new(raft.Log)))
 }

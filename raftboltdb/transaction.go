@@ -101,9 +101,6 @@ func (s *BoltStore) fail(err error) error {
 	return *s.failure.Load()
 }
 
-// maxSizeReached is the text of ErrMaxSizeReached, which bbolt has only from v1.5 on.
-const maxSizeReached = "database reached maximum size"
-
 // judge classifies the error of a failed commit. A refused write leaves the file intact, so
 // the next transaction may succeed; other failures make the store unusable. judge has to match the
 // error's text, because bbolt does not wrap some underlying errors.
@@ -113,7 +110,7 @@ func (s *BoltStore) judge(err error) error {
 	switch {
 	case errors.As(err, &file) && file.Op == "write" && !vfs.IsBroken(err):
 		return err
-	case text == maxSizeReached: // bbolt has written nothing
+	case errors.Is(err, bolterrors.ErrMaxSizeReached): // bbolt has written nothing
 		return fmt.Errorf("raftboltdb: %s can't grow beyond the MaxSize of BoltOptions: %w: %w", s.path, err, vfs.FullErrors()[0])
 	case strings.HasPrefix(text, "mmap allocate error: "):
 		if full := s.fullErrorIn(text); full != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
+	"go.etcd.io/bbolt"
 )
 
 // This file tests disks that other programs have filled.
@@ -136,5 +137,37 @@ func TestOutOfInodes(t *testing.T) {
 		} else if time.Now().After(deadline) {
 			t.Fatalf("the status does not report the lack of inodes: %+v", space)
 		}
+	}
+}
+
+// A Bolt file never shrinks, so a log that has filled its disk must reuse the pages that a
+// compaction frees. With NoStatistics, bbolt does not say how many there are.
+func TestCompactedBoltFileTakesEntriesWithoutStatistics(t *testing.T) {
+	need.Slow(t)
+	dir := t.TempDir()
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=16m"); err != nil {
+		need.Missing(t, need.Mount, err)
+	}
+	defer unix.Unmount(dir, unix.MNT_DETACH)
+	options := &bbolt.Options{NoStatistics: true}
+	store, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, "raft.db"), BoltOptions: options})
+	must(t, err)
+	defer store.Close()
+	add := func(index uint64) error {
+		return store.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 3000)})
+	}
+
+	next := uint64(1)
+	for add(next) == nil {
+		next++
+	}
+	fillUp(t, dir)
+	must(t, store.SetUint64([]byte("CurrentTerm"), 2), store.DeleteRange(1, next-10))
+	fillUp(t, dir)
+	for i := range uint64(100) {
+		must(t, add(next+i))
+	}
+	if !options.NoStatistics {
+		t.Error("the caller's options have changed")
 	}
 }

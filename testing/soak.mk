@@ -69,7 +69,7 @@ SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 #   groups    hosts with up to 1000 groups
 #   process   processes of examples/kv under all faults; full disks need root
 #   interop   mixed clusters with hashicorp/raft
-#   stacks    common routers, middleware, loggers, metrics sinks and interceptors; its full disk needs root
+#   stacks    common routers, middleware, loggers, metrics sinks and interceptors
 SOAKREST := upgrades explore timing crashes snapshot wordsize load stall services disks fuzz groups process interop stacks
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS) $(SOAKREST))

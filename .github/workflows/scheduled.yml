@@ -71,7 +71,7 @@ jobs:
           - { part: groups }
           - { part: process, root: true }
           - { part: interop }
-          - { part: stacks, root: true, require: mount }
+          - { part: stacks }
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     env:

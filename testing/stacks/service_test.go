@@ -1,6 +1,6 @@
 // Package stacks tests the library inside the routers, middleware, loggers, metrics sinks and
-// interceptors that Go services commonly use, and with the newest bbolt. Run it with
-// `make soak PART=stacks`. The quick suite shows the same faults with hand-written wrappers.
+// interceptors that Go services commonly use. Run it with `make soak PART=stacks`. The quick suite
+// shows the same faults with hand-written wrappers.
 package stacks
 
 import (
