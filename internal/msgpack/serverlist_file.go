@@ -39,6 +39,10 @@ func ReadServers[T any](path, form string, check func([]T) (wrong int, err error
 	d := json.NewDecoder(bytes.NewReader(text))
 	if err := d.Decode(&counted); err != nil {
 		offset := offsetOf(err, int64(len(text)))
+		if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			// A Decoder counts this offset from the start of the value, not of the text.
+			offset = int64(len(text) - len(bytes.TrimLeft(text, " \t\r\n")))
+		}
 		return at(offset, explainSyntax(err, text, offset, form))
 	}
 	if err := CheckServerCount(len(counted)); err != nil {
@@ -131,24 +135,20 @@ func plainWord(s string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s))
 }
 
-// offsetOf returns the byte offset of a JSON decoding error. If the error has no offset, it returns
-// the argument unknown.
+// offsetOf returns the offset of the last byte that was read before a JSON decoding error. If the
+// error has no offset, it returns the argument unknown.
 func offsetOf(err error, unknown int64) int64 {
-	var syntax *json.SyntaxError
-	var value *json.UnmarshalTypeError
-	switch {
-	case errors.As(err, &syntax):
-		return syntax.Offset
-	case errors.As(err, &value):
-		return value.Offset
-	default:
-		return unknown
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return max(syntax.Offset-1, 0)
 	}
+	if value, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return max(value.Offset-1, 0)
+	}
+	return unknown
 }
 
 // explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the
-// position of the syntax error, which lies before, inside or after the offending character,
-// depending on Go's version.
+// position of the syntax error.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
 		return fmt.Errorf("the file must be an array of servers, and each server must be %s: %w", form, err)
