@@ -313,7 +313,7 @@ func TestHeardCommitFollowsTheLeader(t *testing.T) {
 		{"a new cluster's that has no ID", AppendEntriesRequest{Term: 2, PrevLogEntry: 64, LeaderCommitIndex: 63}, 63},
 	} {
 		g := lostDiskGuard{heard: heardCommit{index: 200, term: 2}}
-		if g.hearLeader(&tt.req, new(raftLog)); g.heard.index != tt.want {
+		if g.hearLeader(&tt.req); g.heard.index != tt.want {
 			t.Errorf("%s: the heard commit index is %d, want %d", tt.name, g.heard.index, tt.want)
 		}
 	}
@@ -360,6 +360,85 @@ func TestVoterCountsAsEmptyUntilItHasAnEntryOfItsLeader(t *testing.T) {
 		n.receive(req, nil, func(any, error) {})
 		if s.run(nil); n.raft.guardCountsAsEmpty() != (term < 3) {
 			t.Errorf("with %v, the server counts as empty: %t", n.raft.log.last, n.raft.guardCountsAsEmpty())
+		}
+	}
+}
+
+// The lost disk may have acknowledged entries of the leader's own term.
+func TestVoterCountsAsEmptyUntilItHasWhatItsLeaderExpected(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"add", "n1"})
+	n := s.node("n1")
+	leader := RPCHeader{3, []byte("n2"), []byte("addr-n2")}
+	n.receive(&AppendEntriesRequest{RPCHeader: leader, Term: 2, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 3}, nil, func(any, error) {})
+	for index := uint64(1); index <= 4; index++ {
+		req := &AppendEntriesRequest{RPCHeader: leader, Term: 2, PrevLogEntry: n.raft.log.last.index, PrevLogTerm: n.raft.log.last.term,
+			Entries: []*Log{{Index: index, Term: min(index, 2), Type: LogNoop}}}
+		n.receive(req, nil, func(any, error) {})
+		s.run(nil)
+		n.crash()
+		if must(t, n.start()); n.raft.guardCountsAsEmpty() != (index < 4) {
+			t.Errorf("after a restart with %v, the server counts as empty: %t", n.raft.log.last, n.raft.guardCountsAsEmpty())
+		}
+	}
+}
+
+func TestRefusalSaysWhetherTheVoterIsAhead(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "3"})
+	s.world.timeout(s.node("n1"))
+	s.run(nil)
+	s.node("n1").apply("committed")
+	s.run(nil)
+	committed := s.node("n1").raft.log.last
+	s.cut[link{"n1", "n3"}], s.cut[link{"n2", "n1"}] = true, true
+	s.node("n1").apply("open")
+	s.run(nil)
+	member, stranger, short := serverRef{"n3", "addr-n3"}, serverRef{"x", "addr-x"}, entryID{committed.index - 1, committed.term}
+	own := s.node("n2").raft.currentClusterID()
+	for _, tt := range []struct {
+		name      string
+		voter     ServerID
+		candidate voteRequest
+		want      voterFlags
+	}{
+		{"a follower with a longer log", "n2", voteRequest{from: member, last: committed}, voterFlags{isAhead: true}},
+		{"a leader with only an open entry more", "n1", voteRequest{from: member, last: committed}, voterFlags{isNotAhead: true}},
+		{"a leader with a committed entry more", "n1", voteRequest{from: member, last: short}, voterFlags{isAhead: true}},
+		{"an equal log", "n3", voteRequest{from: member, last: committed}, voterFlags{isNotAhead: true}},
+		{"a candidate of no cluster", "n2", voteRequest{from: stranger, last: short}, voterFlags{}},
+		{"a removed candidate", "n2", voteRequest{from: stranger, last: short, cluster: own}, voterFlags{isAhead: true}},
+		{"a recovered candidate", "n2", voteRequest{from: member, last: short, term: 2 * recoveryTermJump}, voterFlags{}},
+	} {
+		n := s.node(string(tt.voter)).raft
+		if got := n.guardFlags(n.voterState(), tt.candidate, false); got != tt.want {
+			t.Errorf("%s: the flags are %+v, want %+v", tt.name, got, tt.want)
+		}
+	}
+}
+
+// Only a refusal without a reason, as from hashicorp/raft, makes a candidate wait by its timer.
+func TestCandidateBesideAnEmptyVoter(t *testing.T) {
+	for name, tt := range map[string]struct {
+		refusal           RequestPreVoteResponse
+		isHeld, isYielded bool
+	}{
+		"not ahead": {RequestPreVoteResponse{NotAhead: true}, false, false},
+		"no reason": {RequestPreVoteResponse{}, false, true},
+		"ahead":     {RequestPreVoteResponse{Ahead: true}, true, true},
+	} {
+		s := newStage(t)
+		s.do([]string{"cluster", "3"})
+		n := s.node("n1")
+		for _, waits := range []bool{tt.isYielded, tt.isHeld} {
+			s.world.timeout(n)
+			c, term := n.raft.campaign, n.raft.hardState.term+1
+			n.step(preVoteAnsweredEvent{c, "n2", term, &RequestPreVoteResponse{Term: term, Granted: true, Empty: true}, nil})
+			n.step(preVoteAnsweredEvent{c, "n3", term, &tt.refusal, nil})
+			if n.raft.campaign.isPreVote != waits {
+				t.Errorf("%s: the candidate waits: %t, want %t", name, !waits, waits)
+			}
+			s.now = s.now.Add(time.Minute)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"syscall"
+	"time"
 )
 
 // This file has the checks that see each step of a simulated cluster.
@@ -35,6 +36,9 @@ type checker struct {
 	hasSeveralLists bool
 
 	hasRecovered bool // an episode has called RecoverCluster
+
+	// judgeLoss, if set, is called for a new leader that lacks committed entries; see witness.
+	judgeLoss func(*view)
 
 	// refused holds the commands whose callers got an error that says the command had no effect.
 	refused map[string]bool
@@ -542,6 +546,9 @@ func (c *checker) elected(v *view, b *book) {
 		return // A Restore call has replaced the log, including that committed entry.
 	}
 	if term, ok := v.log.term(at); v.last < at || ok && term != c.termOf(at) {
+		if c.judgeLoss != nil {
+			c.judgeLoss(v)
+		}
 		breakf("%s was elected in term %d without %d@%d, which is committed", v.id, v.term, at, c.termOf(at))
 	}
 }
@@ -1211,4 +1218,101 @@ func (c *checker) commitByRecovery(last entryID, term uint64) {
 // has reports whether a snapshot may be a stray.
 func (u *snapshotRecord) has(meta *SnapshotMeta) bool {
 	return u.HasStray(meta.ID, lastEntryOf(meta).entry())
+}
+
+// --- Elections after a lost disk
+
+// A witness records how the requests of each candidate have ended. If a new leader lacks a write, it
+// decides from that alone whether R49 was broken: no voter that has the write may have answered
+// that leader in time.
+type witness struct {
+	*sim
+	asked map[link]*question
+}
+
+// question is what a candidate has asked one voter in its last campaign.
+type question struct {
+	term     uint64
+	life     int // of the candidate
+	began    time.Time
+	hasEnded bool
+	answer   *simDisk // the voter's disk at its last answer; nil if the last request has failed
+	pending  *simDisk // the same for an answer that is on its way
+}
+
+// excusedLoss ends a seed, because the checker can't go on after a lost write.
+type excusedLoss struct{}
+
+func (s *sim) watchElections() {
+	if s.check.judgeLoss != nil {
+		return
+	}
+	w, answered := &witness{s, map[link]*question{}}, s.answered
+	s.posted, s.check.judgeLoss = w.seeRequest, w.judge
+	s.answered = func(from, to ServerID, cmd, resp any) {
+		answered(from, to, cmd, resp)
+		q, n := w.asked[link{to, from}], s.nodes[from]
+		if term, _ := campaignOf(cmd); q != nil && q.term == term && n.raft != nil && n.raft.isVoter() {
+			q.pending = n.disk.copy()
+		}
+	}
+}
+
+// campaignOf returns the term of a request for a vote or pre-vote, or 0. isNew is true if it begins
+// a campaign. A fast failover repeats its requests within one.
+func campaignOf(cmd any) (term uint64, isNew bool) {
+	switch req := cmd.(type) {
+	case *RequestPreVoteRequest:
+		return req.Term, !req.LeaderLost
+	case *RequestVoteRequest:
+		return req.Term, false
+	}
+	return 0, false
+}
+
+func (w *witness) seeRequest(x *talk) {
+	term, isNew := campaignOf(x.cmd)
+	if term == 0 {
+		return
+	}
+	n, q, reply := w.nodes[x.from], w.asked[link{x.from, x.to}], x.reply
+	if q == nil || q.term != term || q.life != n.life || isNew {
+		q = &question{term: term, life: n.life, began: n.clock()}
+		w.asked[link{x.from, x.to}] = q
+	}
+	x.reply = func(resp any, err error) {
+		if q.hasEnded, q.answer = true, nil; err == nil {
+			q.answer = q.pending
+		}
+		reply(resp, err)
+	}
+}
+
+func (w *witness) judge(leader *view) {
+	lost, n := w.firstLostWrite(leader), w.nodes[leader.id]
+	for _, sv := range w.servers {
+		switch q := w.asked[link{leader.id, sv.id}]; {
+		case sv.id == leader.id || !leader.config.config.isVoter(sv.id):
+		case n.raft.addressBook.locate(Server{ID: sv.id, Address: leader.config.config.addressOf(sv.id)}).Address != sv.node.addr: // It has moved.
+		case q == nil || q.term != leader.term:
+			breakf("%s was elected without %v, and has not asked %s", leader.id, lost, sv.id)
+		case q.answer != nil && q.answer.covers(lost):
+			breakf("%s was elected without %v, although %s has that entry and has answered", leader.id, lost, sv.id)
+		case !q.hasEnded && n.clock().Sub(q.began) < n.raft.conf().HeartbeatTimeout/4:
+			breakf("%s was elected without %v, and has given %s no time to answer", leader.id, lost, sv.id)
+		}
+	}
+	w.count("write lost with its absent holders")
+	panic(excusedLoss{})
+}
+
+// firstLostWrite returns the first committed command that a leader lacks, or else the last entry.
+func (w *witness) firstLostWrite(leader *view) (id entryID) {
+	for _, f := range w.check.committed[min(leader.snap.index, w.check.last()):] {
+		id = idOf(f.entry)
+		if term, _ := leader.log.term(id.index); term != id.term && f.entry.Type == LogCommand {
+			break
+		}
+	}
+	return id
 }

@@ -520,8 +520,8 @@ func (a *aimer) jump(sv *simServer, d time.Duration) {
 // It also adds Raft.Restore and groups with a Coordinator to the simulator.
 //
 // Groups, and clusters with the model of hashicorp/raft, play no episodes. An episode leaves out
-// what the manual lists as a limit or a way to lose a write, such as the votes of a new disk, a
-// recovery with unequal lists, or two voters whose entries get lost.
+// what the manual lists as a limit or a way to lose a write, such as a second vote of a new disk in
+// one term, a recovery with unequal lists, or two voters whose entries get lost.
 
 // planEpisode chooses the seed's episode. A mixed cluster has none, because the model of
 // hashicorp/raft lacks the rules that episodes test.
@@ -535,9 +535,10 @@ func (s *sim) planEpisode() {
 	}
 	if s.seed%21 == 1 { // a third of the seeds of replaceDisk
 		s.episode = func() {
-			s.electAfterLostDisk(true)
-			s.settle()
-			s.electAfterLostDisk(false)
+			for range 3 {
+				s.electAfterLostDisk()
+				s.settle()
+			}
 		}
 	}
 	// A wrong list stays in force only if no membership change or snapshot follows it. So some
@@ -874,57 +875,95 @@ func (s *sim) replaceDisk() {
 }
 
 // electAfterLostDisk lets a minority miss a write, and one of the others lose its disk. That server
-// then votes freely, but must not elect the minority (R49). Either all start together, or it has
-// heard the leader's commit index, and the servers with the write are down for a while.
-func (s *sim) electAfterLostDisk(hasHeard bool) {
-	voters, list := s.voters(), s.viewOf(s.leader()).config.config
-	if slices.ContainsFunc(voters, func(sv *simServer) bool { return sv.node.addr != list.addressOf(sv.id) }) {
-		return // A voter that has moved is absent, and nobody waits for it.
-	}
+// then votes freely, whether it is empty or a leader has begun to refill it. The servers that have
+// the write meet faults of their own, and a witness decides whether the write may be lost (R49).
+func (s *sim) electAfterLostDisk() {
+	voters := s.voters()
+	lead, sv := voters[0], voters[1]
 	hasWrite, lacksWrite := voters[:len(voters)/2+1], voters[len(voters)/2+1:]
 	s.separate(lacksWrite...)
 	defer s.separate()
-	if !s.writeWithin(time.Second) || s.leader() != voters[0] {
-		return
-	}
-	sv, missed := voters[1], voters[0].node.raft.commit
-	s.loseDisk(sv)
-	if hasHeard {
-		s.start(sv)
-		n := sv.node.raft
-		if !s.runUntil(time.Second, func() bool {
-			knowsVoters := !slices.ContainsFunc(voters, func(v *simServer) bool { return !n.configs.latest().config.isVoter(v.id) })
-			return n.lostDiskGuard.heard.index >= missed && knowsVoters
-		}) {
+	for range 1 + s.rng.IntN(4) {
+		if !s.writeWithin(time.Second) || s.leader() != lead {
 			return
 		}
 	}
+	s.watchElections()
+	s.loseDisk(sv)
 	sv.forgets.last = entryID{}
+	if s.rng.IntN(4) == 0 {
+		s.bootstrapWith(sv, s.viewOf(lead).config.config)
+	}
+	missed, copied := lead.node.raft.commit, s.rng.Uint64N(lead.node.raft.commit)
+	hasCopied := func() bool { return sv.node.disk.lastID().index > copied }
+	isRefilled := s.rng.IntN(2) == 0
+	if isRefilled {
+		s.start(sv)
+		s.runUntil(time.Second, hasCopied)
+	}
+	switch s.rng.IntN(3) {
+	case 0: // a fast failover
+		s.start(sv)
+		s.crash(lead)
+	case 1:
+		s.crash(sv)
+		if isRefilled && hasCopied() && sv.node.disk.lastID().index < missed {
+			s.count("restart during a refill")
+		}
+		fallthrough
+	default:
+		for _, other := range voters {
+			if other != sv {
+				s.retire(other)
+			}
+		}
+		s.runFor(s.around(time.Second / 2))
+	}
+	s.separate()
+	s.isNoisy = s.rng.IntN(4) == 0
 	for _, other := range voters {
-		if other != sv {
-			s.crash(other)
+		if other != sv && slices.Contains(hasWrite, other) {
+			s.hinder(other)
+		} else {
+			s.start(other)
 		}
 	}
-	s.runFor(time.Second) // The messages in flight are lost.
-	s.separate()
-	s.start(sv)
-	for _, other := range lacksWrite {
-		other.conf.PreVoteDisabled = other.conf.PreVoteDisabled && hasHeard
-		s.start(other)
+	isHeld := func(o *simServer) bool { return s.up(o) && o.node.raft.lostDiskGuard.heldBy != "" }
+	if s.runUntil(time.Second, func() bool { return slices.ContainsFunc(voters, isHeld) }) {
+		s.count("election held by a voter that is ahead")
 	}
-	if hasHeard {
-		s.runFor(time.Second)
-	} else {
-		s.runFor(sv.conf.HeartbeatTimeout / 2) // a head start, but nobody campaigns yet
-	}
-	if hasHeard && lacksWrite[0].node.raft.state == Candidate && sv.node.raft.log.last.index < missed {
+	if s.up(sv) && sv.node.raft.log.last.index < sv.node.raft.lostDiskGuard.heard.index && s.leader() == nil {
 		s.count("vote refused by a heard commit index")
 	}
-	for _, other := range hasWrite {
+	s.runFor(s.around(2 * time.Second))
+	s.isNoisy = false
+	s.separate()
+	for _, other := range voters {
+		clear(other.full)
 		s.start(other)
 	}
-	if s.runUntil(time.Second, func() bool { return !lacksWrite[0].node.raft.lostDiskGuard.yieldingSince.IsZero() }) {
-		s.count("candidate that lets another go first")
+}
+
+// hinder makes it hard for a server to be elected. It may stay down.
+func (s *sim) hinder(sv *simServer) {
+	fault := s.rng.IntN(8)
+	if fault == 0 {
+		s.slowDown(sv)
+	}
+	if fault != 1 {
+		s.in(s.around(sv.conf.HeartbeatTimeout/2), func() { s.start(sv) })
+	}
+	switch fault {
+	case 2:
+		sv.full["store"], sv.full["set"] = true, true
+	case 3: // It answers, but its own requests get lost.
+		refuses, end := s.refuses, s.now.Add(3*time.Second)
+		s.refuses = func(to ServerID, cmd any) bool {
+			return s.now.Before(end) && ServerID(cmd.(WithRPCHeader).GetRPCHeader().ID) == sv.id || refuses(to, cmd)
+		}
+	case 4: // It starts twice.
+		s.in(sv.conf.HeartbeatTimeout, func() { s.crash(sv) })
+		s.restartIn(sv, s.around(time.Second))
 	}
 }
 

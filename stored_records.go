@@ -143,6 +143,7 @@ func loadPromise(s StableStore) (time.Duration, error) {
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
 //     NoSnapshotRestoreOnStart may have applied them, and needs a snapshot.
 //   - "blank E": a recovery has made this snapshot of a server without data.
+//   - "refill E": a leader has found the server empty, and it counts as such until its log reaches E.
 //   - "followed T E R", after "marks": the server has followed the leader of term T while it listed
 //     no other voter. With an empty log, any snapshot but E comes from a recovery. R is true if the
 //     store may yet rename that one.
@@ -231,6 +232,7 @@ const (
 	abandonedFormat = "abandoned %d"
 	noDataFormat    = "blank %d@%d"
 	jobsFormat      = "jobs %t"
+	refillFormat    = "refill %d@%d"
 )
 
 // save writes the record to the StableStore as text, with one item per line.
@@ -252,6 +254,9 @@ func (u *snapshotRecord) save(s StableStore) error {
 	}
 	if u.history.hasJobs {
 		lines = append(lines, fmt.Sprintf(jobsFormat, true))
+	}
+	if end := u.history.refillEnd; end.term > 0 {
+		lines = append(lines, fmt.Sprintf(refillFormat, end.index, end.term))
 	}
 	if u.history.admissions != "" {
 		lines = append(lines, strings.TrimSuffix(string(u.history.admissions), "\n"))
@@ -293,6 +298,8 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 			u.history.noDataSnapshot = m.noDataSnapshot
 		} else if _, err := fmt.Sscanf(line, jobsFormat, &m.hasJobs); err == nil {
 			u.history.hasJobs = m.hasJobs
+		} else if _, err := fmt.Sscanf(line, refillFormat, &m.refillEnd.index, &m.refillEnd.term); err == nil {
+			u.history.refillEnd = m.refillEnd
 		} else if id, entry, ok := parseAdmission(line); ok {
 			u.history.admissions = u.history.admissions.with(id, entry)
 		} else if followed, ok := parseFollowedLeader(line); ok {
@@ -476,6 +483,7 @@ type historyRecord struct {
 
 	admissions admissions // R33
 	hasJobs    bool       // see keepsTokens
+	refillEnd  entryID    // see noteRefill
 }
 
 func (m historyRecord) replacement() logbase.Replacement {

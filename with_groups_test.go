@@ -242,7 +242,9 @@ func TestPauseIsBlamedOnNobody(t *testing.T) {
 		stopAll(g)
 		n := g.follower.raft
 		n.beginStep(g.follower.clock())
-		if n.countVote(voteAnsweredEvent{campaign: &campaign{askedAt: asked}, resp: new(RequestVoteResponse)}); n.election.voteDuration > time.Second {
+		c := n.newCampaign(false)
+		c.askedAt = asked
+		if n.countVote(voteAnsweredEvent{campaign: c, resp: new(RequestVoteResponse)}); n.election.voteDuration > time.Second {
 			t.Errorf("a vote that was delayed by a pause is recorded as taking %v", n.election.voteDuration)
 		}
 	})

@@ -163,6 +163,8 @@ func (n *node) causeOfCondition(c health.Conditions) error {
 	switch {
 	case c == health.Down:
 		return n.failure
+	case c == health.NoLeader:
+		return n.lostDiskGuard.heldError()
 	case c == health.Disputing:
 		return n.historyGuard.dispute
 	case c == health.DiskFails:

@@ -12,9 +12,6 @@ import (
 // IsFull reports whether an operation failed because of a full disk or a quota. A failed fsync
 // never counts; see Broken.
 func IsFull(err error) bool {
-	if err == nil {
-		return false // a shortcut: every write calls IsFull, and errors.As allocates
-	}
 	number, ok := errors.AsType[syscall.Errno](err)
 	return ok && slices.Contains(fullErrors, number) && !IsBroken(err)
 }

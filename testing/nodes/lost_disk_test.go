@@ -86,14 +86,6 @@ func TestEmptyVoterElectsBesideAVoterThatIsOfNoHelp(t *testing.T) {
 	}{
 		"down":   {func(_ *cluster, survivor *node) { survivor.stop() }, 2500 * time.Millisecond},
 		"silent": {func(c *cluster, survivor *node) { c.net.Stall(survivor.addr) }, 2500 * time.Millisecond},
-		"refusing, and never elected": {func(c *cluster, survivor *node) {
-			c.net.Intercept(func(m rafttest.Message) error {
-				if m.From == survivor.addr {
-					return errors.New("cannot dial")
-				}
-				return nil
-			})
-		}, 8500 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -111,6 +103,77 @@ func TestEmptyVoterElectsBesideAVoterThatIsOfNoHelp(t *testing.T) {
 			})
 		})
 	}
+}
+
+// mute lets a server answer, but send no request.
+func (n *node) mute() {
+	n.c.net.Intercept(func(m rafttest.Message) error {
+		if m.From == n.addr {
+			return errors.New("cannot dial")
+		}
+		return nil
+	})
+}
+
+// expectHeldBy checks that nobody is elected for a minute, and that a server says why.
+func (n *node) expectHeldBy(holder *node) {
+	n.c.t.Helper()
+	time.Sleep(time.Minute)
+	want := fmt.Sprintf("waits for %s", holder.id)
+	if s := n.Status(); s.Leader.ID != "" || !slices.ContainsFunc(s.Problems, func(p raft.Problem) bool { return strings.Contains(p.Error, want) }) {
+		n.c.t.Fatalf("the leader is %q, and the problems are %+v", s.Leader.ID, s.Problems)
+	}
+}
+
+func TestSurvivorThatCannotWinHoldsTheElection(t *testing.T) {
+	for _, hasPreVotes := range []bool{true, false} {
+		for name, end := range map[string]func(c *cluster, survivor *node) []string{
+			"mended":  func(c *cluster, _ *node) []string { c.net.Intercept(nil); return []string{"a", "b", "c"} },
+			"stopped": func(_ *cluster, survivor *node) []string { survivor.stop(); return nil },
+		} {
+			t.Run(fmt.Sprintf("%s/pre-votes=%t", name, hasPreVotes), func(t *testing.T) {
+				opts := options{latency: time.Millisecond, config: func(conf *raft.Config) { conf.PreVoteDisabled = !hasPreVotes }}
+				bubble(t, opts, func(_ *testing.T, c *cluster) {
+					lead, survivor, behind := c.stopAfterMissedWrite()
+					lead.wipe()
+					survivor.mute()
+					for _, n := range c.nodes {
+						n.start()
+					}
+					behind.expectHeldBy(survivor)
+					want := end(c, survivor)
+					if next := c.leader(); want != nil {
+						next.apply("c")
+						c.expect(want...)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestVoterThatRestartsDuringItsRefillCountsAsEmpty(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		refilled, behind := followers[0], followers[1]
+		lead.fillSlowly(4)
+		c.converge()
+		behind.stop()
+		lead.fillSlowly(4)
+		refilled.refillUpTo(3)
+		written := lead.fsm.list()
+		c.stopAll()
+		lead.mute()
+		for _, n := range c.nodes {
+			n.start()
+		}
+		behind.expectHeldBy(lead)
+		c.net.Intercept(nil)
+		c.leader().apply("last")
+		if got := c.converge(); !slices.Equal(got, append(written, "last")) {
+			t.Errorf("%d commands are applied, want %d", len(got), len(written)+1)
+		}
+	})
 }
 
 // fillSlowly writes commands of which a request holds only one.
