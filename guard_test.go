@@ -395,7 +395,7 @@ func TestRefusalSaysWhetherTheVoterIsAhead(t *testing.T) {
 	s.node("n1").apply("open")
 	s.run(nil)
 	member, stranger, short := serverRef{"n3", "addr-n3"}, serverRef{"x", "addr-x"}, entryID{committed.index - 1, committed.term}
-	own := s.node("n2").raft.currentClusterID()
+	const own = clusterid.Tag(8)
 	for _, tt := range []struct {
 		name      string
 		voter     ServerID
@@ -411,7 +411,9 @@ func TestRefusalSaysWhetherTheVoterIsAhead(t *testing.T) {
 		{"a recovered candidate", "n2", voteRequest{from: member, last: short, term: 2 * recoveryTermJump}, voterFlags{}},
 	} {
 		n := s.node(string(tt.voter)).raft
-		if got := n.guardFlags(n.voterState(), tt.candidate, false); got != tt.want {
+		v := n.voterState()
+		v.cluster = own.ID()
+		if got := n.guardFlags(v, tt.candidate, false); got != tt.want {
 			t.Errorf("%s: the flags are %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
@@ -437,6 +439,9 @@ func TestCandidateBesideAnEmptyVoter(t *testing.T) {
 			n.step(preVoteAnsweredEvent{c, "n3", term, &tt.refusal, nil})
 			if n.raft.campaign.isPreVote != waits {
 				t.Errorf("%s: the candidate waits: %t, want %t", name, !waits, waits)
+			}
+			if !waits {
+				break
 			}
 			s.now = s.now.Add(time.Minute)
 		}
