@@ -575,10 +575,10 @@ func (c *comparisons) isDue(l *leadership) bool {
 }
 
 // advance starts a comparison if one is due. It also makes a server that is its cluster's only
-// member stop counting as diverged, because there is no other state to differ from.
+// voter stop counting as diverged, because it is the majority.
 func (c *comparisons) advance(l *leadership) {
 	n := l.node
-	if len(l.members.peers) == 0 && n.configs.latest().index <= n.commit && n.isDiverged() {
+	if latest := n.configs.latest(); n.isDiverged() && n.isSoleVoterIn(latest) && latest.index <= n.commit {
 		c.setDiverged(n.logger, &n.writer, nil)
 		n.updateJobs()
 	}
@@ -638,13 +638,9 @@ var (
 const verdictPatience = time.Minute
 
 // distrustsState reports whether this server must give no answer from its FSM. It is false for nil.
-func (s *shared) distrustsState() bool { return s != nil && s.isDiverged() && !s.isOnlyMember() }
-
-// isOnlyMember reports whether there is no other state to differ from, as after a recovery. Such a
-// server counts as diverged until its first commit.
-func (s *shared) isOnlyMember() bool {
-	servers := s.status().latest.config.Servers
-	return len(servers) == 1 && servers[0].ID == s.localID
+// A sole voter is the majority, although it counts as diverged until its first commit.
+func (s *shared) distrustsState() bool {
+	return s != nil && s.isDiverged() && !s.isSoleVoterIn(s.status().latest)
 }
 
 // refusesAsLeader reports whether a call that needs the leader must fail with ErrDiverged. On a

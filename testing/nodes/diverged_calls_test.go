@@ -63,6 +63,20 @@ func TestDivergedFollowerRefuses(t *testing.T) {
 	})
 }
 
+func TestDivergedSoleVoterServes(t *testing.T) {
+	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
+		lead, followers := c.split()
+		last := followers[0]
+		last.diverge(settings[last])
+		c.must(lead.DemoteVoter(followers[1].id, 0, 0))
+		c.must(lead.DemoteVoter(lead.id, 0, 0))
+		time.Sleep(time.Minute)
+		if err := last.errOfPropose(); err != nil || last.Status().Diverged {
+			t.Errorf("the only voter returns %v, and Diverged is %v", err, last.Status().Diverged)
+		}
+	})
+}
+
 func TestDivergedLeaderRefusesButServesOthers(t *testing.T) {
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()
