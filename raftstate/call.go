@@ -108,8 +108,12 @@ func (r *Replica[S]) call[R any](ctx context.Context, command Command[S, R], env
 	if err != nil {
 		return result, notProposedError{err}
 	}
-	if err := r.prepareToPropose(ctx, cmdType, input, env.Key); err != nil {
+	isRejectedHere, err := r.prepareToPropose(ctx, cmdType, input, env.Key)
+	if err != nil {
 		return result, notProposedError{err}
+	}
+	if isRejectedHere { // It may renew a timer that this server has not applied yet; see timerUse.
+		ctx = pacing.Exempt(ctx)
 	}
 	callOutcome, err := r.proposeCall(ctx, entryStart, env)
 	if err != nil {
@@ -124,11 +128,11 @@ func (r *Replica[S]) call[R any](ctx context.Context, command Command[S, R], env
 	return result, nil
 }
 
-// prepareToPropose returns nil if a command may be proposed. It makes the cluster require the
+// prepareToPropose fails unless a command may be proposed. It makes the cluster require the
 // command's version, which bars older binaries for good, and fails if a server lacks that version.
 // It also fails if the command panics in a dry run, that is, on a copy of the local state. key is
-// the idempotency key of CallOnce, or empty.
-func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
+// the idempotency key of CallOnce, or empty. isRejected is the dry run's outcome.
+func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) (isRejected bool, err error) {
 	raisesVersion := cmdType.version > r.fsm.published.Load().Version && cmdType.version > r.Node.Status().RequiredVersion
 	// Catch up with the leader in two cases:
 	//   - This server may be far behind. The command's entry will carry this server's applied
@@ -138,17 +142,17 @@ func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType,
 	//   - The command raises the version, so its dry run below needs an up-to-date state.
 	if r.callTracker.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
-			return err
+			return false, err
 		}
 	}
 	// Raising the required version cannot be undone, so check for a panic first.
 	if raisesVersion {
-		if err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
-			return r.addErrOldVersion(ctx, cmdType.version, err)
+		if _, err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
+			return false, r.addErrOldVersion(ctx, cmdType.version, err)
 		}
 	}
 	if err := r.Node.RequireVersion(ctx, cmdType.version); err != nil {
-		return err
+		return false, err
 	}
 	// This is the only check for most commands, and the second for one that raises the version.
 	return r.checkForPanic(ctx, cmdType, input, key)
@@ -176,30 +180,34 @@ func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, dryRu
 // A command that would halt or hang all servers thus usually stays out of the log. The check is not
 // certain, because other commands may change the state first. key is the idempotency key of
 // CallOnce, or empty.
-func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
-	if r.dryRunOnLocalState(cmdType, input, key) == nil {
-		return nil
+func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, input reflect.Value, key string) (isRejected bool, err error) {
+	isRejected, panicErr := r.dryRunOnLocalState(cmdType, input, key)
+	if panicErr == nil {
+		return isRejected, nil
 	}
 	if _, err := r.Node.ReadIndex(ctx); err != nil { // The panic may be due to an outdated state.
-		return err
+		return false, err
 	}
-	if panicErr := r.dryRunOnLocalState(cmdType, input, key); panicErr != nil {
+	if isRejected, panicErr = r.dryRunOnLocalState(cmdType, input, key); panicErr != nil {
 		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", panicErr, "stack", string(panicErr.stack))
-		return panicErr
+		return false, panicErr
 	}
-	return nil
+	return isRejected, nil
 }
 
 // dryRunOnLocalState runs a command on a copy of the local state, and returns its panic, if any. It
 // skips the command if key, the idempotency key of CallOnce, already has a recorded outcome.
-func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) *panicError {
+func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) (isRejected bool, _ *panicError) {
 	// Load the state first, so that it cannot have the effect of a command whose key is not found.
 	v := r.fsm.published.Load()
 	if key != "" && r.fsm.hasKey(key) {
-		return nil // The command will not run again.
+		return false, nil // The command will not run again.
 	}
-	_, panicErr := r.fsm.machine.dryRun(v, cmdType, deepCopyReflected(cmdType.inputCodec, input))
-	return panicErr
+	run, panicErr := r.fsm.machine.dryRun(v, cmdType, deepCopyReflected(cmdType.inputCodec, input))
+	for _, c := range run.tx.timerChanges {
+		r.fsm.schedule.use.note(c.name)
+	}
+	return run.err != nil, panicErr
 }
 
 // proposeCall proposes the log entry of a call (one client command), and returns the command's

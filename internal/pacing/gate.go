@@ -1,67 +1,58 @@
 package pacing
 
 import (
-	"container/list"
+	"container/heap"
 	"context"
+	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	// maxWork is how long a call should wait for the FSM at most, however patient its caller is.
-	maxWork = 2 * time.Second
+	// Right after a miss, the backlog counts a little more than it is, and a server's own calls
+	// count more still. That leaves room for the servers that have fewer calls in it.
+	margin    = 1.1
+	ownMargin = 0.25
 
-	// That limit leaves each server a share of the FSM, however long the others' backlog is, and
-	// enough calls to fill the FSM's batches.
-	leastShare   = maxWork / 8
-	leastBatches = 4
+	// A miss is forgotten in the course of so many times a call's patience.
+	memory = 40
 
-	// A call passes only if it has this multiple of the time that the FSM needs to reach it.
-	margin = 1.25
-
-	// rivals is how many servers are taken to fill the room before the FSM at the same moment.
-	rivals = 3
+	// maxWaste limits the FSM's work on one server's commands whose callers have gone.
+	maxWaste = 2 * time.Second
 )
 
-// Gate holds back one server's calls of Propose while its FSM is overloaded. Each call waits for
-// that FSM, so the gate needs no word from the leader. Any goroutine may use it.
+// Gate holds back those of one server's calls of Propose that its FSM would reach too late. Each
+// call waits for that FSM, so the gate needs no word from other servers. Any goroutine may use it.
 //
-// The gate stands open until a call has missed its deadline behind the FSM, or the FSM is maxWork
-// behind. An estimate alone would also fail healthy loads, so the first burst passes whole.
+// An estimate alone would also fail healthy loads. So it concerns a call only if one of about as
+// much patience, or more, has passed and missed its deadline behind the FSM. The call then waits
+// until the backlog, at the FSM's full speed, fits into the time that it has left. The backlog
+// counts less and less until the next miss, so the gate can't keep itself closed.
 //
-// From then on, calls pass in order while the FSM has less than maxWork. One that it would not reach
-// in time steps aside, and passes only if there turns out to be time after all. The work is the
-// present backlog at the FSM's full speed, and a batch counts as full. The calls' own latency would be
-// no measure: it includes the network and half-empty batches, so a gate that went by it would keep
-// itself closed. The gate opens again when no call has suffered or been held for maxWork.
+// A cancellation can't be foreseen, so all calls also wait while there is more than maxWaste.
 type Gate struct {
 	Indexes func() (applied, last uint64) // of the FSM and the log
 	Batch   int                           // the most commands that the FSM takes at once
 
 	isBypassed atomic.Bool
 
-	mu        sync.Mutex
-	speed     speed
-	troubleAt time.Time // zero while the gate is open
+	mu       sync.Mutex
+	speed    speed
+	missedAt [64]time.Time // by the class of patience
+	waiting  waiters
+	isOff    bool
 
 	inside    int    // the calls that have passed and keep their places
 	abandoned int    // those of them whose callers have gone
-	expected  uint64 // the log's last index once the calls inside are in it
-
-	line  list.List // of *waiter, the oldest first
-	aside list.List // the newest first, since it has the most time left
+	expected  uint64 // the log's last index once the calls that were let in are in it
 }
 
-// A waiter is a call that is held back.
-type waiter struct {
-	deadline time.Time // zero if there is none
-	passed   chan struct{}
-	in       *list.List // nil once the call has passed
-	element  *list.Element
-}
+// classOf puts patiences together that are within a factor of two.
+func classOf(patience time.Duration) int { return bits.Len64(uint64(patience)) }
 
-// BeginChunk records that the FSM begins to apply so many entries.
+// BeginChunk records that the FSM begins to apply so many entries. A batch counts as full.
 func (g *Gate) BeginChunk(entries int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -69,150 +60,125 @@ func (g *Gate) BeginChunk(entries int) {
 }
 
 // EndChunk records that the FSM is done with those entries.
-func (g *Gate) EndChunk() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := time.Now()
-	g.speed.end(now)
-	if applied, last := g.Indexes(); float64(above(applied, last))*g.speed.average() > maxWork.Seconds() {
-		g.troubleAt = now
-	}
-	g.admit()
-}
+func (g *Gate) EndChunk() { g.change(func() { g.speed.end(time.Now()) }) }
 
 // Bypass lets all calls pass while isOn is true, for a server that refuses them anyway.
 func (g *Gate) Bypass(isOn bool) {
 	if g.isBypassed.Load() != isOn {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.isBypassed.Store(isOn)
-		g.admit()
+		g.change(func() { g.isBypassed.Store(isOn) })
 	}
 }
 
-// Enter waits until a call may pass, and returns false if ctx is done or stopping is closed first.
-// A call that has passed must end with Leave or Abandon.
-func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) bool {
-	w := g.arrive(ctx)
-	if w == nil {
-		return true
+// TurnOff lets the waiting calls pass, and all later ones.
+func (g *Gate) TurnOff() { g.change(func() { g.isOff = true }) }
+
+type exemptKey struct{}
+
+// Exempt returns a context whose call no gate holds back.
+func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
+
+// Enter waits until a call may pass, and fails if ctx is done or stopping is closed first. A call
+// that has passed must end with Leave or Abandon. patience is the time that it had until its deadline.
+func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience time.Duration, ok bool) {
+	now, patience := time.Now(), Longest
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = Bounded(max(deadline.Sub(now), 1))
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.isOff || g.abandoned == 0 && g.weight(now, patience) == 0 || ctx.Value(exemptKey{}) != nil {
+		g.inside++
+		return patience, true
+	}
+	w := &waiter{patience: patience, deadline: now.Add(patience), passed: make(chan struct{})}
+	heap.Push(&g.waiting, w)
+	g.admit()
+	g.mu.Unlock()
 	select {
 	case <-w.passed:
-		return true
 	case <-ctx.Done():
 	case <-stopping:
 	}
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	if w.in == nil {
-		g.inside--
-	} else {
-		w.in.Remove(w.element)
+	if ok = w.place < 0; !ok {
+		heap.Remove(&g.waiting, w.place)
 	}
-	g.troubleAt = time.Now()
-	g.admit()
-	return false
-}
-
-// arrive lets a call pass, or returns its waiter.
-func (g *Gate) arrive(ctx context.Context) *waiter {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if !g.troubleAt.IsZero() && g.abandoned+g.line.Len()+g.aside.Len() == 0 && time.Since(g.troubleAt) > maxWork {
-		g.troubleAt = time.Time{}
-	}
-	if g.troubleAt.IsZero() {
-		g.inside++
-		return nil
-	}
-	now := time.Now()
-	deadline, _ := ctx.Deadline()
-	if work := g.work(now); g.line.Len() == 0 && g.hasRoom(work) && g.isInTime(work, now, deadline) {
-		g.pass()
-		return nil
-	}
-	w := &waiter{deadline: deadline, passed: make(chan struct{}), in: &g.line}
-	w.element = g.line.PushBack(w)
-	g.admit()
-	return w
-}
-
-func (g *Gate) pass() {
-	g.inside++
-	g.expected++
+	return patience, ok
 }
 
 // Leave ends a call, unless it is abandoned.
-func (g *Gate) Leave() {
+func (g *Gate) Leave() { g.change(func() { g.inside-- }) }
+
+// Abandon ends a call whose caller has given up while the FSM was behind. missed is its patience, or
+// 0 if it was cancelled. The command keeps its place until release is called, which should be when
+// the FSM has got past it.
+func (g *Gate) Abandon(missed time.Duration) (release func()) {
+	g.change(func() {
+		g.abandoned++
+		for class, now := classOf(missed), time.Now(); class > 0; class-- {
+			g.missedAt[class] = now
+		}
+	})
+	return func() { g.change(func() { g.inside, g.abandoned = g.inside-1, g.abandoned-1 }) }
+}
+
+// change calls f under the lock, and admits the calls for which that has made room.
+func (g *Gate) change(f func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inside--
+	f()
 	g.admit()
 }
 
-// Abandon ends a call whose caller has given up while the FSM was behind. The command keeps its
-// place until release is called, which should be when the FSM has got past it.
-func (g *Gate) Abandon(hasMissedDeadline bool) (release func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.abandoned++
-	if hasMissedDeadline {
-		g.troubleAt = time.Now()
-	}
-	return func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.inside, g.abandoned = g.inside-1, g.abandoned-1
-		if hasMissedDeadline {
-			g.troubleAt = time.Now()
-		}
-		g.admit()
+// admit lets waiting calls pass, beginning with the one that has the most time left.
+func (g *Gate) admit() {
+	for len(g.waiting) > 0 && g.mayPass(g.waiting[0]) {
+		close(heap.Pop(&g.waiting).(*waiter).passed)
+		g.inside++
+		g.expected++
 	}
 }
 
-// work returns the seconds that the FSM needs before it reaches one more call, with a margin. The
-// calls that are not in the log yet count for the other servers too, which see the same room.
-func (g *Gate) work(now time.Time) float64 {
+// weight returns how much the backlog counts for a call: 1 right after a miss, and 0 in the end.
+func (g *Gate) weight(now time.Time, patience time.Duration) float64 {
+	missedAt := g.missedAt[classOf(patience)]
+	if missedAt.IsZero() {
+		return 0
+	}
+	return max(0, 1-now.Sub(missedAt).Seconds()/(memory*patience.Seconds()))
+}
+
+// mayPass reports whether a call would meet its deadline. It may try if no other has a place.
+func (g *Gate) mayPass(w *waiter) bool {
 	applied, last := g.Indexes()
 	unlogged := min(above(last, g.expected), g.inside)
 	g.expected = last + uint64(unlogged)
-	return margin * float64(max(g.inside, above(applied, last)+rivals*unlogged)) * g.speed.cost(now)
-}
-
-// hasRoom reports whether maxWork allows one more call.
-func (g *Gate) hasRoom(work float64) bool {
-	lacksShare := g.inside < leastBatches*g.Batch || float64(g.inside)*g.speed.average() < leastShare.Seconds()
-	return g.isBypassed.Load() || lacksShare || work <= maxWork.Seconds()
-}
-
-// isInTime reports whether a call would meet its deadline. It may try if no other has a place.
-func (g *Gate) isInTime(work float64, now, deadline time.Time) bool {
-	return g.isBypassed.Load() || deadline.IsZero() || g.inside == 0 || work <= deadline.Sub(now).Seconds()
-}
-
-// admit lets waiting calls pass while there is room: first the line, then those that stepped aside.
-func (g *Gate) admit() {
-	if g.line.Len()+g.aside.Len() == 0 {
-		return
-	}
 	now := time.Now()
-	for work := g.work(now); g.line.Len()+g.aside.Len() > 0 && g.hasRoom(work); work = g.work(now) {
-		next := g.line.Front()
-		if next == nil {
-			next = g.aside.Front()
-		}
-		switch w := next.Value.(*waiter); {
-		case g.isInTime(work, now, w.deadline):
-			w.in.Remove(next)
-			w.in, g.troubleAt = nil, now
-			g.pass()
-			close(w.passed)
-		case w.in == &g.line:
-			g.line.Remove(next)
-			w.in, w.element = &g.aside, g.aside.PushFront(w)
-		default:
-			return
-		}
-	}
+	ahead := margin*float64(max(g.inside, above(applied, last)+unlogged)) + ownMargin*float64(g.inside)
+	isInTime := g.weight(now, w.patience)*ahead*g.speed.cost(now) <= w.deadline.Sub(now).Seconds()
+	isWasteful := float64(g.abandoned)*g.speed.cost(now) > maxWaste.Seconds()
+	return isInTime && !isWasteful || g.inside == 0 || g.isOff || g.isBypassed.Load()
+}
+
+// A waiter is a call that is held back.
+type waiter struct {
+	patience time.Duration
+	deadline time.Time
+	passed   chan struct{}
+	place    int // in the heap, or -1 once the call has passed
+}
+
+// waiters is a heap with the latest deadline on top.
+type waiters []*waiter
+
+func (h waiters) Len() int           { return len(h) }
+func (h waiters) Less(i, j int) bool { return h[i].deadline.After(h[j].deadline) }
+func (h waiters) Swap(i, j int)      { h[i], h[j], h[i].place, h[j].place = h[j], h[i], j, i }
+func (h *waiters) Push(w any)        { w.(*waiter).place, *h = len(*h), append(*h, w.(*waiter)) }
+
+func (h *waiters) Pop() any {
+	last := len(*h) - 1
+	w := (*h)[last]
+	w.place, *h = -1, slices.Delete(*h, last, last+1)
+	return w
 }

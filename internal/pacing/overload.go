@@ -3,7 +3,7 @@ package pacing
 import "time"
 
 // This file decides how many more commands are admitted while an FSM is slow. A leader's
-// [Overload] applies to all commands. Calls of Propose first pass their server's stricter [Gate].
+// [Overload] applies to all commands. Calls of Propose first pass their server's [Gate].
 //
 // A limit in bytes admits hundreds of thousands of small commands. A slow FSM then works on them
 // long after their callers have gone. So the leader also limits their number, in a way that never

@@ -108,11 +108,49 @@ func TestHeldCallersLeaveWithTheLeadership(t *testing.T) {
 type rush struct {
 	servers, callers int // callers is for each server
 	timeout          time.Duration
+	cancels          bool // the callers have no deadline, and cancel after the timeout
 	latency          time.Duration
 	period           time.Duration // unless 0, the callers take turns, and each calls once in this time
 
 	cost    func(index uint64) time.Duration // of a call of the FSM
 	batches bool
+
+	beside func(ctx context.Context, lead, follower *node) // another load, unless nil
+}
+
+// probe calls a follower once a second, with too little time.
+func probe(ctx context.Context, _, follower *node) {
+	for ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(ctx, 150*time.Millisecond)
+		_, _, _ = follower.Propose(ctx, nil)
+		cancel()
+		time.Sleep(time.Second)
+	}
+}
+
+// importRows keeps 400 commands in flight by Apply.
+func importRows(ctx context.Context, lead, _ *node) {
+	var all sync.WaitGroup
+	for range 400 {
+		all.Go(func() {
+			for ctx.Err() == nil && lead.Apply(nil, 0).Error() == nil {
+			}
+		})
+	}
+	all.Wait()
+}
+
+func (r rush) propose(ctx context.Context, n *node) error {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	if r.cancels {
+		timed := ctx
+		ctx, cancel = context.WithCancel(context.Background())
+		defer cancel()
+		context.AfterFunc(timed, cancel)
+	}
+	_, _, err := n.Propose(ctx, nil)
+	return err
 }
 
 func each(d time.Duration) func(uint64) time.Duration { return func(uint64) time.Duration { return d } }
@@ -184,13 +222,16 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 		var lastFailure atomic.Int64
 		var all sync.WaitGroup
 		began := time.Now()
+		if r.beside != nil {
+			ctx, cancel := context.WithTimeout(t.Context(), span)
+			defer cancel()
+			all.Go(func() { r.beside(ctx, lead, followers[0]) })
+		}
 		for i := range r.callers * r.servers {
 			all.Go(func() {
 				for due := r.period * time.Duration(i) / time.Duration(r.callers); time.Since(began) < span; due += r.period {
 					time.Sleep(due - time.Since(began))
-					ctx, cancel := context.WithTimeout(t.Context(), r.timeout)
-					_, _, err := nodes[i/r.callers].Propose(ctx, nil)
-					cancel()
+					err := r.propose(t.Context(), nodes[i/r.callers])
 					if at := time.Since(began); err != nil {
 						lastFailure.Store(int64(at))
 					} else if span/2 < at && at <= span {
@@ -212,8 +253,8 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 	return res
 }
 
-// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets at
-// most two seconds of work, and calls succeed at over half of its rate, on all servers.
+// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets no more
+// work than they wait for, and calls succeed at over half of its rate, on all servers.
 func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	const ms = time.Millisecond
 	for name, r := range map[string]rush{
@@ -230,13 +271,21 @@ func TestProposeStaysLevelUnderOverload(t *testing.T) {
 			for _, rate := range res.perSecond {
 				sum += rate
 			}
-			if res.backlog > 200 || sum < 50 || slices.Min(res.perSecond) == 0 {
+			if res.backlog > uint64(max(200, min(r.servers*r.callers, int(r.timeout/(10*ms))))) || sum < 50 || slices.Min(res.perSecond) == 0 {
 				t.Errorf("%d entries have waited for the FSM, and the servers had %v successes a second", res.backlog, res.perSecond)
 			}
 			if r.timeout == time.Hour && res.lastFailure > 0 {
 				t.Error("a patient caller has failed")
 			}
 		})
+	}
+}
+
+// Callers that cancel leave a backlog that does not grow.
+func TestProposeLimitsCancelledCommands(t *testing.T) {
+	r := rush{servers: 1, callers: 200, period: time.Second, timeout: time.Second, cancels: true, cost: each(10 * time.Millisecond)}
+	if res := r.play(t, 40*time.Second); res.backlog > 600 {
+		t.Errorf("%d entries have waited for the FSM", res.backlog)
 	}
 }
 
@@ -257,6 +306,11 @@ func TestProposeLeavesHealthyLoadsAlone(t *testing.T) {
 		"a pause":                      {rush{servers: 1, callers: 50, timeout: time.Second, cost: withPause(0), latency: 20 * ms}, 6 * time.Second, 300},
 		"a pause amid costly batches":  {rush{servers: 1, callers: 100, period: time.Second, timeout: 700 * ms, cost: withPause(300 * ms), batches: true}, 9 * time.Second, 95},
 		"a pause amid short deadlines": {rush{servers: 1, callers: 500, period: time.Second, timeout: 100 * ms, cost: withPause(40 * ms), batches: true}, 9 * time.Second, 490},
+		"a pause at a distance":        {rush{servers: 1, callers: 80, period: time.Second, timeout: 500 * ms, cost: withPause(10 * ms), latency: 50 * ms}, 10 * time.Second, 75},
+		"a pause amid a full pool":     {rush{servers: 1, callers: 85, timeout: time.Second, cost: withPause(10 * ms)}, 14 * time.Second, 95},
+		"a probe at a distance":        {rush{servers: 1, callers: 80, period: time.Second, timeout: 400 * ms, cost: each(10 * ms), latency: 50 * ms, beside: probe}, 0, 75},
+		"a probe beside a full pool":   {rush{servers: 1, callers: 90, timeout: time.Second, cost: each(10 * ms), beside: probe}, 0, 95},
+		"an import":                    {rush{servers: 1, callers: 200, period: 10 * time.Second, timeout: 8 * time.Second, cost: each(10 * ms), beside: importRows}, 0, 15},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if res := tt.play(t, 20*time.Second); res.lastFailure > tt.failsUntil || res.perSecond[0] < tt.perSecond {
