@@ -8,9 +8,9 @@ import (
 // A timerUse notices that a service uses Tx.After or Tx.Cancel, from a dry run, an applied command
 // or a snapshot. From then on the node's gate holds back no call.
 //
-// The leader's timers don't wait at any gate, so they would overtake a renewal that does. Which call
-// is a renewal shows only when it is applied, because a dry run sees an older state. The keys of
-// CallOnce don't count: they outlast every call that could repeat them.
+// The leader's timers don't wait at any gate, so they would overtake a renewal that does. Which
+// call is a renewal shows only when it is applied, because a dry run sees an older state. The keys
+// of CallOnce don't count: they outlast every call that could repeat them.
 type timerUse struct {
 	isSeen  atomic.Bool
 	handler atomic.Pointer[func()] // The function is nil before the node runs.

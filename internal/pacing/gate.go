@@ -78,7 +78,8 @@ type exemptKey struct{}
 func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
 
 // Enter waits until a call may pass, and fails if ctx is done or stopping is closed first. A call
-// that has passed must end with Leave or Abandon. patience is the time that it had until its deadline.
+// that has passed must end with Leave or Abandon. patience is the time that it had until its
+// deadline.
 func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience time.Duration, ok bool) {
 	now, patience := time.Now(), Longest
 	if deadline, ok := ctx.Deadline(); ok {
@@ -109,9 +110,9 @@ func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience ti
 // Leave ends a call, unless it is abandoned.
 func (g *Gate) Leave() { g.change(func() { g.inside-- }) }
 
-// Abandon ends a call whose caller has given up while the FSM was behind. missed is its patience, or
-// 0 if it was cancelled. The command keeps its place until release is called, which should be when
-// the FSM has got past it.
+// Abandon ends a call whose caller has given up while the FSM was behind. missed is its patience,
+// or 0 if it was cancelled. The command keeps its place until release is called, which should be
+// when the FSM has got past it.
 func (g *Gate) Abandon(missed time.Duration) (release func()) {
 	g.change(func() {
 		g.abandoned++

@@ -253,8 +253,8 @@ func (r rush) play(t *testing.T, span time.Duration) (res rushResult) {
 	return res
 }
 
-// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets no more
-// work than they wait for, and calls succeed at over half of its rate, on all servers.
+// The FSM applies 100 commands a second. However many more the callers of Propose want, it gets no
+// more work than they wait for, and calls succeed at over half of its rate, on all servers.
 func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	const ms = time.Millisecond
 	for name, r := range map[string]rush{
