@@ -430,6 +430,7 @@ func TestCandidateBesideAnEmptyVoter(t *testing.T) {
 		"ahead":     {RequestPreVoteResponse{Ahead: true}, true, true},
 	} {
 		s := newStage(t)
+		s.do([]string{"option", "prevote=on"})
 		s.do([]string{"cluster", "3"})
 		n := s.node("n1")
 		for _, waits := range []bool{tt.isYielded, tt.isHeld} {
