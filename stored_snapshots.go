@@ -880,8 +880,9 @@ func (e *lostEntries) covers(snap entryID) bool { return e != nil && snap.index 
 // data still passes through that sink's own Write and Close.
 type persistSink interface {
 	// beginPersist is called before Persist. Close then marks the snapshot as unfinished, so that
-	// the node neither sends nor restores it, and keeps the older snapshots.
-	beginPersist()
+	// the node neither sends nor restores it, and keeps the older snapshots. isUnwrapped is true if
+	// Persist gets this very sink; see sinkEnd.
+	beginPersist(isUnwrapped bool)
 
 	// endPersist is called after Persist, and ends the effect of beginPersist. If the sink has been
 	// closed and hasSucceeded is true, endPersist removes the mark, and the older snapshots that
@@ -909,7 +910,8 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 		}
 	}()
 	if isOwn {
-		own.beginPersist()
+		_, isUnwrapped := asRevocableSink(sink)
+		own.beginPersist(isUnwrapped)
 	}
 	err = phrase.MarkPrivate(state.Persist(sink), nil)
 	if err == nil && isOwn {

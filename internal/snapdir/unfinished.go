@@ -2,6 +2,7 @@ package snapdir
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"path/filepath"
 	"strings"
@@ -20,6 +21,42 @@ const unfinishedName = "unfinished"
 func (s *Sink) FinishFlagged() error {
 	s.isFlagged = true
 	return s.Finish()
+}
+
+// Reopen takes FinishFlagged back, so that the snapshot is unlisted and more can be written. After
+// an error, EndTrial removes what is left of it.
+func (s *Sink) Reopen() error {
+	s.setLive(true)
+	if err := s.store.rename(strings.TrimSuffix(s.tmp, tmpSuffix), s.tmp); err != nil {
+		s.setLive(false)
+		return err
+	}
+	s.store.onTrial.Delete(s.meta.ID)
+	s.store.sizes.Delete(s.meta.ID)
+	if err := s.reopenFiles(); err != nil {
+		return errors.Join(err, s.discard())
+	}
+	return nil
+}
+
+func (s *Sink) reopenFiles() error {
+	// After a crash, the snapshot must not have its name with other contents.
+	if err := s.store.syncNames(); err != nil {
+		return err
+	}
+	if err := s.store.fs.Remove(filepath.Join(s.tmp, unfinishedName)); err != nil {
+		return err
+	}
+	f, err := s.store.fs.OpenReadWrite(filepath.Join(s.tmp, stateName))
+	if err != nil {
+		return err
+	}
+	s.isFlagged, s.state = false, spaceFreeingFile{f, s.store}
+	old := s.w
+	s.w = newStateWriter(s.state, old.buffer, old.flush)
+	s.w.crc, s.w.size, s.w.stop = old.crc, s.meta.Size, old.stop
+	_, err = f.Seek(0, io.SeekEnd)
+	return err
 }
 
 // writeFlag creates the empty file that flags the sink's snapshot as unfinished.
