@@ -152,6 +152,22 @@ func TestFailedDatabaseHalts(t *testing.T) {
 	})
 }
 
+func TestRefusalIsFoundInAnyResponse(t *testing.T) {
+	type embeds struct{ raftonce.Result }
+	type embedsPointer struct{ *raftonce.Result }
+	refused := raftonce.Result{Refusal: raftonce.ErrForgotten}
+	for want, responses := range map[error][]any{
+		raftonce.ErrForgotten: {refused, &refused, embeds{refused}, &embeds{refused}, embedsPointer{&refused}},
+		nil:                   {nil, "text", embeds{}, (*raftonce.Result)(nil), (*embeds)(nil), embedsPointer{}},
+	} {
+		for _, response := range responses {
+			if _, _, err := raftonce.Propose(t.Context(), &scriptedNode{errs: []error{nil}, response: response}, nil); err != want {
+				t.Errorf("the response %#v gives the error %v, want %v", response, err, want)
+			}
+		}
+	}
+}
+
 func TestRefusalStopsNoServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startBoltServer(t).Raft()
