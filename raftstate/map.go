@@ -20,7 +20,7 @@ import (
 // may keep the values that its last few writes have replaced in memory, until further writes.
 //
 // Compare Maps by their contents. [reflect.DeepEqual] also compares their internal layout, which
-// differs between servers, and between large Maps even after the same writes.
+// is the same after the same writes, but differs between servers.
 type Map[K cmp.Ordered, V any] struct {
 	_          [0]func() // The operator == would compare addresses, so this field forbids it.
 	valueCodec *codec    // The codec of V, which saves its lookup, or nil.

@@ -96,7 +96,7 @@ func TestMapCopiesAgainstGoMaps(t *testing.T) {
 }
 
 // A service's tests may compare states with reflect.DeepEqual, as testify's Equal does.
-func TestSmallMapsAreDeeplyEqualAfterTheSameWrites(t *testing.T) {
+func TestMapsAreDeeplyEqualAfterTheSameWrites(t *testing.T) {
 	build := func(size int64) (m Map[int64, int64]) {
 		for key := range size + 1 {
 			m.Set(key, key)
@@ -104,7 +104,7 @@ func TestSmallMapsAreDeeplyEqualAfterTheSameWrites(t *testing.T) {
 		m.Delete(0)
 		return m
 	}
-	for _, size := range []int64{0, 2, 30, 100} {
+	for _, size := range []int64{0, 2, 30, 100, 150, 2000} {
 		same(t, build(size), build(size))
 	}
 }
