@@ -1001,6 +1001,7 @@ func (r *Raft) operate(req *ForwardRequest) error {
 
 func init() {
 	private.AwaitAnswers = awaitAnswers
+	private.NextRefusal = func(node any) <-chan struct{} { return node.(*Raft).refusals.Next() }
 	private.StopAndAnswer = func(ctx context.Context, node any, cause error) { node.(*Raft).stopAndAnswer(ctx, cause) }
 }
 
@@ -1023,9 +1024,45 @@ func (s *shared) stopAndAnswer(ctx context.Context, cause error) {
 			asked.Go(func() { s.awaitTermAfter(ctx, sender, last.term) })
 		}
 	}
+	if cause == nil {
+		s.finishCalls(ctx)
+	}
 	asked.Wait()
 	s.stopFor(cause)
 	awaitAnswers(ctx, s.trans)
+}
+
+// finishCalls refuses further local commands, and waits until the accepted ones have their results.
+// It leaves a quarter of the time for the answers to other servers.
+func (s *shared) finishCalls(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, transport.AnswerPatience*3/4)
+	defer cancel()
+	s.isClosing.Store(true)
+	emptied := s.fsm.gate.Close()
+	// Nobody counts the futures of Apply. They end in the order of the log, and those of a former
+	// leader are committed or have failed.
+	switch isQueued, st := s.proposals.len() > 0, s.status(); {
+	case st.state == Leader && (isQueued || s.appliedIndex() < st.last.index):
+		barrier := newLogFuture(Log{Type: LogBarrier})
+		barrier.claim.Store(claimable)
+		stop := context.AfterFunc(ctx, func() { barrier.giveUp(ctx.Err(), ctx.Err()) })
+		s.proposals.putUntil(ctx.Done(), barrier)
+		_ = barrier.Error()
+		stop()
+	case s.received.hasLedSince(st.term - 1):
+		_ = s.fsm.waiters.Wait(ctx, st.commit, &s.fsm.applied)
+	}
+	select {
+	case <-emptied:
+	case <-ctx.Done():
+	}
+}
+
+// hasLedSince reports whether this server has led the given term or a later one.
+func (b *receivedBatches) hasLedSince(term uint64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.term >= max(term, 1)
 }
 
 // since returns the last batch of each server that has forwarded commands after the given time.

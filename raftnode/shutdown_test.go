@@ -1,11 +1,14 @@
 package raftnode
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -120,6 +123,56 @@ func TestStopWaitsOnlyForAServerThatStillForwards(t *testing.T) {
 			check(t, leader.Shutdown(t.Context()))
 			if hasHeard := forwarder.CurrentTerm() > term; hasHeard != hasForwarded {
 				t.Errorf("the server has forwarded: %t, but has heard of the new term at the stop: %t", hasForwarded, hasHeard)
+			}
+		})
+	}
+}
+
+// slowFSM takes a while for each command, and counts them.
+type slowFSM struct {
+	raft.MockFSM
+	applied atomic.Int64
+}
+
+func (f *slowFSM) Apply(*raft.Log) any {
+	time.Sleep(10 * time.Millisecond)
+	f.applied.Add(1)
+	return nil
+}
+
+func TestShutdownAnswersAcceptedCalls(t *testing.T) {
+	for name, write := range map[string]func(*Node) error{
+		"Propose": func(n *Node) error { _, _, err := n.Propose(context.Background(), nil); return err },
+		"Apply":   func(n *Node) error { return n.Apply(nil, 0).Error() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, trans := raft.NewInmemTransport("a")
+			dir := t.TempDir()
+			node, err := Open(Config{Dir: dir, Transport: trans, Logger: slog.New(slog.DiscardHandler)}, new(slowFSM))
+			check(t, err)
+			_, err = node.ReadIndex(t.Context())
+			check(t, err)
+			var callers sync.WaitGroup
+			var succeeded atomic.Int64
+			for range 16 {
+				callers.Go(func() {
+					for write(node) == nil {
+						succeeded.Add(1)
+					}
+				})
+			}
+			time.Sleep(time.Second)
+			check(t, node.Shutdown(t.Context()))
+			callers.Wait()
+
+			restarted := new(slowFSM)
+			_, trans = raft.NewInmemTransport("a")
+			node, err = Open(Config{Dir: dir, Transport: trans, Logger: slog.New(slog.DiscardHandler)}, restarted)
+			check(t, err)
+			_, err = node.ReadIndex(t.Context())
+			check(t, errors.Join(err, node.Shutdown(t.Context())))
+			if restarted.applied.Load() != succeeded.Load() {
+				t.Errorf("%s: %d calls have succeeded, and %d have had an effect", name, succeeded.Load(), restarted.applied.Load())
 			}
 		})
 	}

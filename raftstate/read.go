@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // Read returns a private copy of the state. The read is linearizable: the state has the effect of
@@ -33,29 +34,31 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 // Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server that is
 // cut off from the leader sees no changes, so give ctx a deadline. When ctx ends, Wait returns its
 // error and no state. A long poll can then call Read with a new context, to tell an unchanged state
-// from a lost leader. Only the first read fails with [raft.ErrRemoved]: if the server is removed
-// later, Wait goes on waiting.
+// from a lost leader. Wait also ends when the server stops, or learns that it is removed or has
+// diverged.
 func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
 	notifier := &r.fsm.notifier
 	notifier.numWaiters.Add(1)
 	defer notifier.numWaiters.Add(-1)
+	refused := private.NextRefusal(r.Node.Raft)
 	index, err := r.Node.ReadIndex(ctx)
-	if err != nil {
-		return none, err
-	}
-	for {
+	for err == nil {
 		changed := notifier.nextChange()
 		if state, err := r.awaitCommittedState(ctx, index); err != nil || done(state) {
 			return state, err
 		}
 		select {
 		case <-changed:
+		case <-refused:
+			refused = private.NextRefusal(r.Node.Raft)
+			index, err = r.Node.ReadIndex(ctx)
 		case <-ctx.Done():
 			return none, ctx.Err()
 		case <-r.Node.Done():
 			return none, raft.ErrRaftShutdown
 		}
 	}
+	return none, err
 }
 
 // awaitCommittedState waits until the entry at index is applied, and returns a copy of the state.

@@ -227,6 +227,16 @@ func TestWaitEnds(t *testing.T) {
 	})
 }
 
+func TestWaitEndsOnARemovedServer(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		lead := c.leader(0)
+		removed := c.at(lead + 1)
+		time.AfterFunc(time.Second, func() { must(t, c.at(lead).Node.RemoveServer(removed.Node.Status().ID, 0, 0).Error()) })
+		_, err := removed.Wait(c.context(), func(bank) bool { return false })
+		matches(t, err, []error{raft.ErrRemoved})
+	})
+}
+
 // Wait never sees the state of a restore that is not committed.
 func TestWaitHidesAnUncommittedRestore(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {

@@ -43,6 +43,7 @@ type Gate struct {
 	missedAt [64]time.Time // by the class of patience
 	waiting  waiters
 	isOff    bool
+	emptied  chan struct{} // gets a value once a closed gate has no caller inside; nil until Close
 
 	inside    int    // the calls that have passed and keep their places
 	abandoned int    // those of them whose callers have gone
@@ -72,14 +73,21 @@ func (g *Gate) Bypass(isOn bool) {
 // TurnOff lets the waiting calls pass, and all later ones.
 func (g *Gate) TurnOff() { g.change(func() { g.isOff = true }) }
 
+// Close lets no further call pass. The channel gets a value once those inside have ended.
+func (g *Gate) Close() <-chan struct{} {
+	emptied := make(chan struct{}, 1)
+	g.change(func() { g.emptied = emptied })
+	return emptied
+}
+
 type exemptKey struct{}
 
 // Exempt returns a context whose call no gate holds back.
 func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
 
-// Enter waits until a call may pass, and fails if ctx is done or stopping is closed first. A call
-// that has passed must end with Leave or Abandon. patience is the time that it had until its
-// deadline.
+// Enter waits until a call may pass, and fails after Close, or if ctx is done or stopping is closed
+// first. A call that has passed must end with Leave or Abandon. patience is the time that it had
+// until its deadline.
 func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience time.Duration, ok bool) {
 	now, patience := time.Now(), Longest
 	if deadline, ok := ctx.Deadline(); ok {
@@ -87,6 +95,9 @@ func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience ti
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.emptied != nil {
+		return 0, false
+	}
 	if g.isOff || g.abandoned == 0 && g.weight(now, patience) == 0 || ctx.Value(exemptKey{}) != nil {
 		g.inside++
 		return patience, true
@@ -133,7 +144,10 @@ func (g *Gate) change(f func()) {
 
 // admit lets waiting calls pass, beginning with the one that has the most time left.
 func (g *Gate) admit() {
-	for len(g.waiting) > 0 && g.mayPass(g.waiting[0]) {
+	if g.emptied != nil && g.inside == g.abandoned && len(g.emptied) == 0 {
+		g.emptied <- struct{}{}
+	}
+	for g.emptied == nil && len(g.waiting) > 0 && g.mayPass(g.waiting[0]) {
 		close(heap.Pop(&g.waiting).(*waiter).passed)
 		g.inside++
 		g.expected++

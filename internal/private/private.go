@@ -62,9 +62,13 @@ var (
 	// seconds at most. For any other transport it returns at once.
 	AwaitAnswers func(ctx context.Context, trans any)
 
+	// NextRefusal returns a channel that is closed when a *raft.Raft next finds itself removed or
+	// diverged. ReadIndex then has the error.
+	NextRefusal func(node any) <-chan struct{}
+
 	// StopAndAnswer stops a *raft.Raft, and leaves its transport open. It waits as AwaitAnswers
-	// does, and within the same time for the servers that were forwarding commands to hear that the
-	// node leads no more. A cause that is not nil becomes the node's Err.
+	// does, and within the same time for the local calls to end, and for the servers that were
+	// forwarding commands to hear that the node leads no more. A cause that is not nil becomes the node's Err.
 	StopAndAnswer func(ctx context.Context, node any, cause error)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
