@@ -408,7 +408,7 @@ func TestRefusalSaysWhetherTheVoterIsAhead(t *testing.T) {
 		{"an equal log", "n3", voteRequest{from: member, last: committed}, voterFlags{isNotAhead: true}},
 		{"a candidate of no cluster", "n2", voteRequest{from: stranger, last: short}, voterFlags{}},
 		{"a removed candidate", "n2", voteRequest{from: stranger, last: short, cluster: own}, voterFlags{isAhead: true}},
-		{"a recovered candidate", "n2", voteRequest{from: member, last: short, term: 2 * recoveryTermJump}, voterFlags{}},
+		{"a candidate that was recovered later", "n2", voteRequest{from: member, last: short, term: 2 * recoveryTermJump}, voterFlags{}},
 	} {
 		n := s.node(string(tt.voter)).raft
 		v := n.voterState()

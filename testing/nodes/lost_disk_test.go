@@ -152,6 +152,30 @@ func TestSurvivorThatCannotWinHoldsTheElection(t *testing.T) {
 	}
 }
 
+// The candidate has slept since the recovery, and the write is of the time after it.
+func TestRecoveredCandidateLeavesTheLeadToALaterWrite(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
+		c.leader().apply("a")
+		c.converge()
+		c.stopAll()
+		for _, n := range c.nodes {
+			n.force(c.nodes...)
+		}
+		wiped, survivor, asleep := c.nodes[0], c.nodes[1], c.nodes[2]
+		wiped.start()
+		survivor.start()
+		c.leader().apply("b")
+		c.converge()
+		c.stopAll()
+		wiped.wipe()
+		survivor.mute()
+		for _, n := range c.nodes {
+			n.start()
+		}
+		asleep.expectHeldBy(survivor)
+	})
+}
+
 func TestVoterThatRestartsDuringItsRefillCountsAsEmpty(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
