@@ -112,6 +112,7 @@ func (a *entryApplier[S]) runCommand() (*outcome, *panicError) {
 	if panicErr := run.execute(command, a.entry.input); panicErr != nil {
 		return nil, panicErr
 	}
+	raise(&command.wasApplied)
 	if run.rejectedOutcome != nil {
 		return run.rejectedOutcome, nil
 	}

@@ -108,11 +108,10 @@ func (r *Replica[S]) call[R any](ctx context.Context, command Command[S, R], env
 	if err != nil {
 		return result, notProposedError{err}
 	}
-	isRejectedHere, err := r.prepareToPropose(ctx, cmdType, input, env.Key)
-	if err != nil {
+	if err := r.prepareToPropose(ctx, cmdType, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
-	if isRejectedHere { // It may renew a timer that this server has not applied yet; see timerUse.
+	if cmdType.mayRenewTimer() {
 		ctx = pacing.Exempt(ctx)
 	}
 	callOutcome, err := r.proposeCall(ctx, entryStart, env)
@@ -128,11 +127,11 @@ func (r *Replica[S]) call[R any](ctx context.Context, command Command[S, R], env
 	return result, nil
 }
 
-// prepareToPropose fails unless a command may be proposed. It makes the cluster require the
+// prepareToPropose returns nil if a command may be proposed. It makes the cluster require the
 // command's version, which bars older binaries for good, and fails if a server lacks that version.
 // It also fails if the command panics in a dry run, that is, on a copy of the local state. key is
-// the idempotency key of CallOnce, or empty. isRejected is the dry run's outcome.
-func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) (isRejected bool, err error) {
+// the idempotency key of CallOnce, or empty.
+func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
 	raisesVersion := cmdType.version > r.fsm.published.Load().Version && cmdType.version > r.Node.Status().RequiredVersion
 	// Catch up with the leader in two cases:
 	//   - This server may be far behind. The command's entry will carry this server's applied
@@ -142,17 +141,17 @@ func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType,
 	//   - The command raises the version, so its dry run below needs an up-to-date state.
 	if r.callTracker.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
-			return false, err
+			return err
 		}
 	}
 	// Raising the required version cannot be undone, so check for a panic first.
 	if raisesVersion {
-		if _, err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
-			return false, r.addErrOldVersion(ctx, cmdType.version, err)
+		if err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
+			return r.addErrOldVersion(ctx, cmdType.version, err)
 		}
 	}
 	if err := r.Node.RequireVersion(ctx, cmdType.version); err != nil {
-		return false, err
+		return err
 	}
 	// This is the only check for most commands, and the second for one that raises the version.
 	return r.checkForPanic(ctx, cmdType, input, key)
@@ -180,34 +179,30 @@ func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, dryRu
 // A command that would halt or hang all servers thus usually stays out of the log. The check is not
 // certain, because other commands may change the state first. key is the idempotency key of
 // CallOnce, or empty.
-func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, input reflect.Value, key string) (isRejected bool, err error) {
-	isRejected, panicErr := r.dryRunOnLocalState(cmdType, input, key)
-	if panicErr == nil {
-		return isRejected, nil
+func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
+	if r.dryRunOnLocalState(cmdType, input, key) == nil {
+		return nil
 	}
 	if _, err := r.Node.ReadIndex(ctx); err != nil { // The panic may be due to an outdated state.
-		return false, err
+		return err
 	}
-	if isRejected, panicErr = r.dryRunOnLocalState(cmdType, input, key); panicErr != nil {
+	if panicErr := r.dryRunOnLocalState(cmdType, input, key); panicErr != nil {
 		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", panicErr, "stack", string(panicErr.stack))
-		return false, panicErr
+		return panicErr
 	}
-	return isRejected, nil
+	return nil
 }
 
 // dryRunOnLocalState runs a command on a copy of the local state, and returns its panic, if any. It
 // skips the command if key, the idempotency key of CallOnce, already has a recorded outcome.
-func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) (isRejected bool, _ *panicError) {
+func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) *panicError {
 	// Load the state first, so that it cannot have the effect of a command whose key is not found.
 	v := r.fsm.published.Load()
 	if key != "" && r.fsm.hasKey(key) {
-		return false, nil // The command will not run again.
+		return nil // The command will not run again.
 	}
-	run, panicErr := r.fsm.machine.dryRun(v, cmdType, deepCopyReflected(cmdType.inputCodec, input))
-	for _, c := range run.tx.timerChanges {
-		r.fsm.schedule.use.note(c.name)
-	}
-	return run.err != nil, panicErr
+	_, panicErr := r.fsm.machine.dryRun(v, cmdType, deepCopyReflected(cmdType.inputCodec, input))
+	return panicErr
 }
 
 // proposeCall proposes the log entry of a call (one client command), and returns the command's

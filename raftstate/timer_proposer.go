@@ -46,7 +46,6 @@ type timerProposer[S any] struct {
 // are measured, and installs the handler that fires due timers.
 func (r *Replica[S]) startTimers() {
 	private.WatchAppends(r.Node.Raft, r.recordArrivals)
-	r.fsm.schedule.use.whenSeen(func() { private.TurnOffGate(r.Node.Raft) })
 	r.fsm.schedule.setDueHandler((&timerProposer[S]{Replica: r}).handleDueTimers)
 }
 

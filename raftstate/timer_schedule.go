@@ -16,8 +16,6 @@ import (
 // delay itself, so a jump of the wall clock cannot cut the delay short. The exception is a timer of
 // more than a minute that the server has learned of late, as from a snapshot.
 type schedule struct {
-	use timerUse
-
 	monotonicZero time.Time                     // Monotonic times count from this moment.
 	wallClock     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
 	changed       chan struct{}                 // A change is signalled to a running dueHandler.
@@ -81,7 +79,6 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 	defer s.mu.Unlock()
 	clocks := s.readClocks()
 	for _, c := range changes {
-		s.use.note(c.name)
 		if old := s.byName[c.name]; old != nil {
 			s.remove(old)
 		}
@@ -113,7 +110,6 @@ func (s *schedule) replaceAll(timers Map[string, timer]) {
 	s.numUsingWallClock = 0
 	now := s.readClocks().now
 	for name, t := range timers.tree.All {
-		s.use.note(name)
 		s.add(newScheduledTimer(name, t, now, arrival{}))
 	}
 	s.resetWakeup(s.readClocks())

@@ -139,6 +139,9 @@ func (run *commandRun[S]) execute(command *commandType, input reflect.Value) (pa
 	run.tx.Version = max(run.tx.Version, command.version)
 	run.tx.privateVersion = run.tx.Version
 	returned := command.applyMethod.Call([]reflect.Value{input, reflect.ValueOf(&run.state), reflect.ValueOf(&run.tx)})
+	if len(run.tx.timerChanges) > 0 {
+		raise(&command.usesTimers)
+	}
 	run.result, run.err = returned[0], run.tx.timerErr
 	if !returned[1].IsNil() {
 		run.err = returned[1].Interface().(error)

@@ -1,10 +1,10 @@
 package pacing
 
 import (
-	"container/heap"
+	"cmp"
+	"container/list"
 	"context"
 	"math/bits"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,8 +19,9 @@ const (
 	// A miss is forgotten in the course of so many times a call's patience.
 	memory = 40
 
-	// maxWaste limits the FSM's work on one server's commands whose callers have gone.
-	maxWaste = 2 * time.Second
+	// maxWork limits the FSM's work on one server's calls, but for those that fill a few batches.
+	maxWork      = 2 * time.Second
+	leastBatches = 4
 )
 
 // Gate holds back those of one server's calls of Propose that its FSM would reach too late. Each
@@ -31,7 +32,8 @@ const (
 // until the backlog, at the FSM's full speed, fits into the time that it has left. The backlog
 // counts less and less until the next miss, so the gate can't keep itself closed.
 //
-// A cancellation can't be foreseen, so all calls also wait while there is more than maxWaste.
+// All calls also wait, in order, while this server has more than maxWork inside. That leaves room
+// for other servers, and bounds the work for callers that give up.
 type Gate struct {
 	Indexes func() (applied, last uint64) // of the FSM and the log
 	Batch   int                           // the most commands that the FSM takes at once
@@ -41,13 +43,15 @@ type Gate struct {
 	mu       sync.Mutex
 	speed    speed
 	missedAt [64]time.Time // by the class of patience
-	waiting  waiters
-	isOff    bool
 	emptied  chan struct{} // gets a value once a closed gate has no caller inside; nil until Close
 
 	inside    int    // the calls that have passed and keep their places
+	exempt    int    // those of them that did not have to wait
 	abandoned int    // those of them whose callers have gone
 	expected  uint64 // the log's last index once the calls that were let in are in it
+
+	line  list.List // of *waiter, the oldest first
+	aside list.List // those that would be late; the newest first, since it has the most time left
 }
 
 // classOf puts patiences together that are within a factor of two.
@@ -70,9 +74,6 @@ func (g *Gate) Bypass(isOn bool) {
 	}
 }
 
-// TurnOff lets the waiting calls pass, and all later ones.
-func (g *Gate) TurnOff() { g.change(func() { g.isOff = true }) }
-
 // Close lets no further call pass. The channel gets a value once those inside have ended.
 func (g *Gate) Close() <-chan struct{} {
 	emptied := make(chan struct{}, 1)
@@ -85,25 +86,33 @@ type exemptKey struct{}
 // Exempt returns a context whose call no gate holds back.
 func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
 
-// Enter waits until a call may pass, and fails after Close, or if ctx is done or stopping is closed
-// first. A call that has passed must end with Leave or Abandon. patience is the time that it had
-// until its deadline.
-func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience time.Duration, ok bool) {
-	now, patience := time.Now(), Longest
+// A Pass is a call's place inside the gate. It must end with Leave or Abandon.
+type Pass struct {
+	patience time.Duration // the time that the call had until its deadline
+	exempt   int           // 1 or 0
+}
+
+// Enter waits until a call may pass. It fails after Close, or if ctx is done or stopping is closed.
+func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (p Pass, ok bool) {
+	now := time.Now()
+	p.patience = Longest
 	if deadline, ok := ctx.Deadline(); ok {
-		patience = Bounded(max(deadline.Sub(now), 1))
+		p.patience = Bounded(max(deadline.Sub(now), 1))
+	}
+	if ctx.Value(exemptKey{}) != nil {
+		p.exempt = 1
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.emptied != nil {
-		return 0, false
+		return p, false
 	}
-	if g.isOff || g.abandoned == 0 && g.weight(now, patience) == 0 || ctx.Value(exemptKey{}) != nil {
-		g.inside++
-		return patience, true
+	if p.exempt > 0 || g.weight(now, p.patience) == 0 && g.line.Len() == 0 && g.hasRoom() {
+		g.inside, g.exempt = g.inside+1, g.exempt+p.exempt
+		return p, true
 	}
-	w := &waiter{patience: patience, deadline: now.Add(patience), passed: make(chan struct{})}
-	heap.Push(&g.waiting, w)
+	w := &waiter{patience: p.patience, since: now, passed: make(chan struct{}), in: &g.line}
+	w.element = g.line.PushBack(w)
 	g.admit()
 	g.mu.Unlock()
 	select {
@@ -112,26 +121,27 @@ func (g *Gate) Enter(ctx context.Context, stopping <-chan struct{}) (patience ti
 	case <-stopping:
 	}
 	g.mu.Lock()
-	if ok = w.place < 0; !ok {
-		heap.Remove(&g.waiting, w.place)
+	if ok = w.in == nil; !ok {
+		w.in.Remove(w.element)
 	}
-	return patience, ok
+	return p, ok
 }
 
 // Leave ends a call, unless it is abandoned.
-func (g *Gate) Leave() { g.change(func() { g.inside-- }) }
+func (g *Gate) Leave(p Pass) { g.change(func() { g.inside, g.exempt = g.inside-1, g.exempt-p.exempt }) }
 
-// Abandon ends a call whose caller has given up while the FSM was behind. missed is its patience,
-// or 0 if it was cancelled. The command keeps its place until release is called, which should be
-// when the FSM has got past it.
-func (g *Gate) Abandon(missed time.Duration) (release func()) {
+// Abandon ends a call whose caller has given up while the FSM was behind. The command keeps its
+// place until release is called, which should be when the FSM has got past it.
+func (g *Gate) Abandon(p Pass, hasMissedDeadline bool) (release func()) {
 	g.change(func() {
 		g.abandoned++
-		for class, now := classOf(missed), time.Now(); class > 0; class-- {
+		for class, now := classOf(p.patience), time.Now(); hasMissedDeadline && class > 0; class-- {
 			g.missedAt[class] = now
 		}
 	})
-	return func() { g.change(func() { g.inside, g.abandoned = g.inside-1, g.abandoned-1 }) }
+	return func() {
+		g.change(func() { g.inside, g.exempt, g.abandoned = g.inside-1, g.exempt-p.exempt, g.abandoned-1 })
+	}
 }
 
 // change calls f under the lock, and admits the calls for which that has made room.
@@ -142,16 +152,36 @@ func (g *Gate) change(f func()) {
 	g.admit()
 }
 
-// admit lets waiting calls pass, beginning with the one that has the most time left.
+// admit lets waiting calls pass while there is room: first the line, then those aside. While callers
+// give up, the newest goes first, because the oldest would give up next.
 func (g *Gate) admit() {
 	if g.emptied != nil && g.inside == g.abandoned && len(g.emptied) == 0 {
 		g.emptied <- struct{}{}
 	}
-	for g.emptied == nil && len(g.waiting) > 0 && g.mayPass(g.waiting[0]) {
-		close(heap.Pop(&g.waiting).(*waiter).passed)
-		g.inside++
-		g.expected++
+	for g.emptied == nil && g.line.Len()+g.aside.Len() > 0 && g.hasRoom() {
+		next := g.line.Front()
+		if g.abandoned > 0 {
+			next = g.line.Back()
+		}
+		switch w := cmp.Or(next, g.aside.Front()).Value.(*waiter); {
+		case g.isInTime(w):
+			w.in.Remove(w.element)
+			w.in, g.inside, g.expected = nil, g.inside+1, g.expected+1
+			close(w.passed)
+		case w.in == &g.line:
+			g.line.Remove(w.element)
+			w.in, w.element = &g.aside, g.aside.PushFront(w)
+		default:
+			return
+		}
 	}
+}
+
+// hasRoom reports whether maxWork allows one more call. An abandoned one shows that all servers
+// together have too much inside, and counts for more.
+func (g *Gate) hasRoom() bool {
+	own := g.inside - g.exempt
+	return own < leastBatches*g.Batch || float64(own+3*g.abandoned)*g.speed.average() < maxWork.Seconds() || g.isBypassed.Load()
 }
 
 // weight returns how much the backlog counts for a call: 1 right after a miss, and 0 in the end.
@@ -163,37 +193,22 @@ func (g *Gate) weight(now time.Time, patience time.Duration) float64 {
 	return max(0, 1-now.Sub(missedAt).Seconds()/(memory*patience.Seconds()))
 }
 
-// mayPass reports whether a call would meet its deadline. It may try if no other has a place.
-func (g *Gate) mayPass(w *waiter) bool {
+// isInTime reports whether a call would meet its deadline. It may try if no other has a place.
+func (g *Gate) isInTime(w *waiter) bool {
 	applied, last := g.Indexes()
 	unlogged := min(above(last, g.expected), g.inside)
 	g.expected = last + uint64(unlogged)
 	now := time.Now()
 	ahead := margin*float64(max(g.inside, above(applied, last)+unlogged)) + ownMargin*float64(g.inside)
-	isInTime := g.weight(now, w.patience)*ahead*g.speed.cost(now) <= w.deadline.Sub(now).Seconds()
-	isWasteful := float64(g.abandoned)*g.speed.cost(now) > maxWaste.Seconds()
-	return isInTime && !isWasteful || g.inside == 0 || g.isOff || g.isBypassed.Load()
+	left := w.patience - now.Sub(w.since)
+	return g.weight(now, w.patience)*ahead*g.speed.cost(now) <= left.Seconds() || g.inside == g.exempt || g.isBypassed.Load()
 }
 
 // A waiter is a call that is held back.
 type waiter struct {
 	patience time.Duration
-	deadline time.Time
+	since    time.Time
 	passed   chan struct{}
-	place    int // in the heap, or -1 once the call has passed
-}
-
-// waiters is a heap with the latest deadline on top.
-type waiters []*waiter
-
-func (h waiters) Len() int           { return len(h) }
-func (h waiters) Less(i, j int) bool { return h[i].deadline.After(h[j].deadline) }
-func (h waiters) Swap(i, j int)      { h[i], h[j], h[i].place, h[j].place = h[j], h[i], j, i }
-func (h *waiters) Push(w any)        { w.(*waiter).place, *h = len(*h), append(*h, w.(*waiter)) }
-
-func (h *waiters) Pop() any {
-	last := len(*h) - 1
-	w := (*h)[last]
-	w.place, *h = -1, slices.Delete(*h, last, last+1)
-	return w
+	in       *list.List // nil once the call has passed
+	element  *list.Element
 }

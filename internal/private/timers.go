@@ -11,7 +11,4 @@ var (
 	// AwaitStep returns once a *raft.Raft has ended its current step. An entry gets the time at
 	// which its step began, so a later proposal gets no time before the call.
 	AwaitStep func(node any)
-
-	// TurnOffGate makes a *raft.Raft hold back no call of Propose any more; see [pacing.Gate].
-	TurnOffGate func(node any)
 )

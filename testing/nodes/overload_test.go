@@ -281,11 +281,11 @@ func TestProposeStaysLevelUnderOverload(t *testing.T) {
 	}
 }
 
-// Callers that cancel leave a backlog that does not grow.
-func TestProposeLimitsCancelledCommands(t *testing.T) {
-	r := rush{servers: 1, callers: 200, period: time.Second, timeout: time.Second, cancels: true, cost: each(10 * time.Millisecond)}
-	if res := r.play(t, 40*time.Second); res.backlog > 600 {
-		t.Errorf("%d entries have waited for the FSM", res.backlog)
+// Callers that cancel leave a backlog that does not grow, and many of them get their answers.
+func TestProposeServesCallersThatCancel(t *testing.T) {
+	r := rush{servers: 1, callers: 1000, period: 5 * time.Second, timeout: 5 * time.Second, cancels: true, cost: each(10 * time.Millisecond)}
+	if res := r.play(t, 40*time.Second); res.backlog > 300 || res.perSecond[0] < 50 {
+		t.Errorf("%d entries have waited for the FSM, and %v calls a second have succeeded", res.backlog, res.perSecond)
 	}
 }
 
