@@ -698,8 +698,9 @@ type distruster interface {
 }
 
 // CheckPeerTrust returns an error if this server and the given one rejected each other's
-// certificates on the latest new connection. It never waits, and tries another connection in the
-// background if the result is older than 30 seconds. Without TLS it returns nil.
+// certificates on the latest new connection, or if this one requires TLS and the other has none. It
+// never waits, and tries another connection in the background if the result is older than 30
+// seconds. Without TLS it returns nil.
 func (n *NetworkTransport) CheckPeerTrust(id ServerID, addr ServerAddress) error {
 	return n.core.Probes().Distrust(string(id), string(addr))
 }
@@ -759,7 +760,9 @@ func (s *shared) distrusted(status *Status) (peers []Problem, isMajority bool) {
 		}
 		if err != nil {
 			reason := fmt.Sprintf("%s and %s %s%v", s.localID, m.ID, phrase.HandshakeFailed, err)
-			if phrase.IsOtherSecret(reason) {
+			if errors.Is(err, attest.ErrPlainPeer) {
+				reason = fmt.Sprintf("%s and %s can't connect: %[2]s %s", s.localID, m.ID, phrase.RunsPlain)
+			} else if phrase.IsOtherSecret(reason) {
 				reason = fmt.Sprintf("%s and %s %s", s.localID, m.ID, phrase.NoCommonSecret)
 			}
 			peers = append(peers, Problem{Server: m.ID, Condition: health.CertificateRefused.String(), Error: reason})

@@ -29,6 +29,8 @@ type certificateFinding struct {
 	// if the server has checked its certificate by itself.
 	caller, called string
 
+	plain raft.ServerID // the end that runs without TLS, if that is why the handshake fails
+
 	isDistrustedByMost bool // most members do not trust the certificate's authority
 	isUnusable         bool // Warning is about a certificate in its files that can't be used
 }
@@ -37,6 +39,7 @@ type certificateFinding struct {
 func readCertificate(c raft.Certificate) certificateFinding {
 	f := certificateFinding{Certificate: c, isUnusable: strings.Contains(c.Warning, attest.Unusable)}
 	f.caller, f.called = phrase.HandshakeEnds(c.Error)
+	f.plain = raft.ServerID(phrase.PlainServer(c.Error))
 	return f
 }
 
@@ -74,6 +77,8 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) certificateFi
 	}
 	if a.status == nil && isReachedByLeader(m.Replication) && attest.IsRefusal(a.err.Error()) {
 		c = failedHandshakeWithRaftctl(m.ID, a.err.Error())
+	} else if a.status == nil {
+		c = v.secretFindingAt(m, a)
 	}
 	distrusters := map[raft.ServerID]bool{}
 	for _, other := range v.answers {
@@ -100,7 +105,7 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) certificateFi
 // the other voters with good certificates are not a majority.
 func checkReconnect(servers []Server, restarted *Server) error {
 	if restarted.certificate.Error != "" {
-		return cannotReconnect(restarted.ID, restarted.certificate.Certificate)
+		return fmt.Errorf("%w. %s", cannotReconnect(restarted.ID, restarted.certificate.Certificate), restarted.stepBeforeRestartOf(restarted.ID))
 	}
 	var refused []Server
 	isNeeded, q := false, quorumOf(servers)
@@ -115,7 +120,27 @@ func checkReconnect(servers []Server, restarted *Server) error {
 	if len(refused) == 0 || !isNeeded && q.active >= q.majority {
 		return nil
 	}
-	return cannotReach(restarted.ID, refused[0].ID, refused[0].certificate.Certificate)
+	return fmt.Errorf("%w. %s", cannotReach(restarted.ID, refused[0].ID, refused[0].certificate.Certificate), refused[0].stepBeforeRestartOf(restarted.ID))
+}
+
+// stepBeforeRestartOf says what to do about the member s, whose handshakes fail, before the member
+// id is restarted.
+func (s *Server) stepBeforeRestartOf(id raft.ServerID) string {
+	const restartAnyway = "restart it without this check once the others are up to date"
+	switch c := s.certificate; {
+	case c.plain == id:
+		return "Give it the secret or a certificate, and " + restartAnyway
+	case c.plain != "":
+		return fmt.Sprintf("Give %s the secret or a certificate first", c.plain)
+	case !phrase.IsOtherSecret(c.Error):
+		return "Correct the certificates or their authorities first"
+	case c.caller == raftctlName:
+		return fmt.Sprintf("The file of -tls may be outdated: ask with the current one. Only if that is refused too, give %s the current secret, and %s", s.ID, restartAnyway)
+	case s.ID == id:
+		return "Only a restart changes its secret: correct that, and " + restartAnyway
+	default:
+		return "Correct the secret first"
+	}
 }
 
 func cannotReach(id, other raft.ServerID, c raft.Certificate) error {
@@ -135,8 +160,10 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	switch {
+	case c.plain != "":
+		return []string{advisePlain(c.plain)}
 	case phrase.IsOtherSecret(c.Error):
-		return []string{adviseSecret(id)}
+		return []string{c.adviseSecret(id)}
 	case attest.RefusedAlgorithm.MatchString(c.Error):
 		return []string{adviseAlgorithm(cmp.Or(c.called, string(id)), c.Error)}
 	case isUntrustedAuthorityError(c.Error):
@@ -152,17 +179,9 @@ func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	}
 }
 
-func adviseSecret(id raft.ServerID) string {
-	return fmt.Sprintf("Restart %s with the same secret as the other servers.", id)
-}
-
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
-		c := s.certificate
-		if c.Error == "" && (isUntrustedAuthorityError(s.Error) || attest.RefusedAlgorithm.MatchString(s.Error)) {
-			c = failedHandshakeWithRaftctl(s.ID, s.Error)
-		}
-		advice = appendNew(advice, adviseCertificate(s.ID, c))
+		advice = appendNew(advice, slices.Concat(adviseCertificate(s.ID, s.certificate), s.adviseHandshakes()))
 	}
 	return advice
 }

@@ -3,9 +3,11 @@ package raftadmin
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -27,39 +29,50 @@ type secretSite struct {
 
 var rightSecret, wrongSecret = strings.Repeat("0a", 16), strings.Repeat("1b", 16)
 
-func withSecretSites(t *testing.T, test func(s *secretSite)) {
+// withSecretSites runs a test on servers and on hosts that have started with the given secrets, which
+// default to the right one. An empty secret means no TLS.
+func withSecretSites(t *testing.T, test func(s *secretSite), secrets ...string) {
 	for _, kind := range []string{"servers", "hosts"} {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				dir, join, stops := t.TempDir(), spell("n%c:7000", "123"), map[string]func(context.Context) error{}
+				dir, join, stops := t.TempDir(), spell("n%c:7000", "123"), map[string]func(){}
 				s := &secretSite{T: t, network: newVirtualNetwork(t), right: filepath.Join(dir, "right"), wrong: filepath.Join(dir, "wrong")}
 				must(t, os.WriteFile(s.right, []byte("\ufeff"+rightSecret+"\r\n"), 0o600))
 				must(t, os.WriteFile(s.wrong, []byte(wrongSecret), 0o600))
-				logger := slog.New(slog.NewTextHandler(t.Output(), nil))
+				logger := slog.New(slog.DiscardHandler)
+				serve := func(id string, handler http.Handler, stop func(context.Context) error) {
+					stopServing := s.network.serve(id, handler)
+					stops[id] = func() {
+						stopServing()
+						must(t, stop(context.Background()))
+					}
+				}
 				s.restart = func(id, secret string, isInsecure bool) {
 					if stop := stops[id]; stop != nil {
-						must(t, stop(context.Background()))
+						stop()
 					}
 					if kind == "hosts" {
 						host, err := raftgroups.Open(raftgroups.Config{ID: id, Dir: filepath.Join(dir, id), Stream: s.network.listen(id + ":7000"),
 							Secret: secret, Insecure: isInsecure, Logger: logger})
 						must(t, err)
-						stops[id] = host.Close
+						serve(id, &HostHandler{Host: host}, host.Close)
 						_, err = host.Open("g", new(rafttest.MockFSM), join...)
 						must(t, err)
 						return
 					}
-					config := raftnode.Config{ID: id, Dir: filepath.Join(dir, id), Advertise: id + ":7000", Join: join, Logger: logger,
-						TLS: &raft.TransportTLS{AllowPlain: isInsecure}}
-					must(t, config.TLS.SetSecret(secret))
+					config := raftnode.Config{ID: id, Dir: filepath.Join(dir, id), Advertise: id + ":7000", Join: join, Logger: logger}
+					if secret != "" {
+						config.TLS = &raft.TransportTLS{AllowPlain: isInsecure}
+						must(t, config.TLS.SetSecret(secret))
+					}
 					s.network.connect(&config)
 					node, err := raftnode.Open(config, new(rafttest.MockFSM))
 					must(t, err)
-					stops[id] = node.Shutdown
+					serve(id, &Handler{Raft: node.Raft}, node.Shutdown)
 				}
-				for _, id := range spell("n%c", "123") {
-					s.restart(id, rightSecret, false)
-					defer func() { must(t, stops[id](context.Background())) }()
+				for i, id := range spell("n%c", "123") {
+					s.restart(id, append(secrets, rightSecret, rightSecret, rightSecret)[i], false)
+					defer func() { stops[id]() }()
 				}
 				time.Sleep(time.Minute)
 				test(s)
@@ -74,7 +87,7 @@ func (s *secretSite) expect(exit int, text string, args ...string) {
 	if got != exit || !strings.Contains(output, text) || strings.Contains(output, rightSecret) {
 		s.Errorf("raftctl %s: want the exit status %d and %q, got %d:\n%s", args[0], exit, text, got, output)
 	}
-	if strings.Contains(text, "same") && regexp.MustCompile(`(?i)certificate|Start n3 again`).MatchString(output) || strings.Count(output, "same secret") > 1 {
+	if regexp.MustCompile(`missing|raftctl recover|tunnel`).MatchString(output) || strings.Contains(text, "same") && regexp.MustCompile(`(?i)certificates|Start n3 again`).MatchString(output) || strings.Count(output, "same secret") > 1 {
 		s.Errorf("raftctl gives other advice too:\n%s", output)
 	}
 }
@@ -107,4 +120,90 @@ func TestStatusOfAnOpenPortBesideASecret(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.expect(0, "n3: the Raft port is open to anyone", "status", "-tls", s.right, "n1:7000")
 	})
+}
+
+func TestRaftctlQuotesNoSecret(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, line := range []string{
+		"status -tls S,ca.pem n1:7000", "status -tls=KEY=S, n1:7000", "status -token-file S http://n1/", "status -json=S n1:7000",
+		"status S n1:7000", "status n1:7000 -tls=S", "-tls=S status", "recover -tls S,S .", "recover S", "inspect S",
+	} {
+		var out strings.Builder
+		exit := (&command{&out, &out}).run(strings.Fields(strings.ReplaceAll(line, "S", rightSecret)))
+		if exit == 0 || strings.Contains(out.String(), rightSecret) {
+			t.Errorf("%s: exit status %d: %s", line, exit, &out)
+		}
+	}
+	withSecretSites(t, func(s *secretSite) {
+		s.expect(2, "no such file", "restore", "-tls", s.right, rightSecret, "n1:7000")
+		s.expect(1, "the ID "+wrongSecret, "status", "-tls", s.right, "-restart", wrongSecret, "n1:7000")
+		s.expect(2, wrongSecret, "remove", "-tls", s.right, wrongSecret, "n1:7000")
+	})
+}
+
+func TestRestartCheckWithAServerThatMissedTheSecret(t *testing.T) {
+	withSecretSites(t, func(s *secretSite) {
+		for _, id := range []string{"n1", "n2"} {
+			s.restart(id, rightSecret, true)
+			time.Sleep(time.Minute)
+			for _, server := range []string{"n1:7000", "http://n1/"} {
+				s.expect(0, "may be restarted", "status", "-restart", "n3", server)
+				s.expect(0, "n3 runs without TLS", "status", server)
+			}
+		}
+		s.expect(1, "n3 runs without TLS", "status", "-tls", s.right, "-restart", "n1", "n1:7000")
+		s.restart("n1", rightSecret, false)
+		time.Sleep(time.Minute)
+		for _, server := range []string{"n1:7000", "n2:7000", "http://n1/", "http://n2/"} {
+			s.expect(1, "n3 runs without TLS", "status", "-tls", s.right, "-restart", "n2", server)
+			s.expect(1, "Restart n3 with the same secret", "status", "-tls", s.right, server)
+		}
+		s.expect(1, "", "status", "-restart", "n2", "http://n3/")
+		s.expect(1, "", "status", "-restart", "n2", "n3:7000")
+	}, "", "", "")
+}
+
+func TestServersThatRefuseRaftctlAreNotMissing(t *testing.T) {
+	withSecretSites(t, func(s *secretSite) {
+		s.restart("n3", "", false)
+		time.Sleep(time.Minute)
+		for _, server := range []string{"n3:7000", "http://n3/"} {
+			s.expect(2, "It is not known whether writes work", "status", server)
+			s.expect(2, "n1 runs, but requires TLS", "status", server)
+			s.expect(2, "n3 runs without TLS", "status", server)
+		}
+		s.restart("n3", wrongSecret, false)
+		time.Sleep(time.Minute)
+		s.expect(2, "It is not known whether writes work", "status", "-tls", s.wrong, "n3:7000")
+	})
+}
+
+func TestStatusOfAWrongSecretAtTheFirstStart(t *testing.T) {
+	withSecretSites(t, func(s *secretSite) {
+		_, output := s.network.raftctl("status", "-tls", s.right, "n1:7000", "n2:7000", "n3:7000")
+		if !strings.Contains(output, "n3:7000 runs, but does not accept the secret") {
+			s.Error(output)
+		}
+	}, rightSecret, rightSecret, wrongSecret)
+}
+
+// n1 has dropped the secret that raftctl still has. It follows at first, and then leads.
+func TestOutdatedFileOfRaftctl(t *testing.T) {
+	both := rightSecret + "\n" + wrongSecret
+	withSecretSites(t, func(s *secretSite) {
+		s.restart("n1", rightSecret, false)
+		for _, leader := range []string{"n2", "n1"} {
+			time.Sleep(time.Minute)
+			transfer := []string{"transfer", "-tls", s.right, leader, "n2:7000"}
+			if strings.HasSuffix(s.Name(), "hosts") {
+				transfer = slices.Insert(transfer, 1, "-group", "g")
+			}
+			s.expect(0, "", transfer...)
+			if _, output := s.network.raftctl("status", "-tls", s.wrong, "n2:7000"); !strings.Contains(output, "-tls may be outdated") || strings.Contains(output, "Restart n1") {
+				s.Errorf("%s leads:\n%s", leader, output)
+			}
+		}
+		s.expect(2, "-tls may be outdated", "backup", "-tls", s.wrong, filepath.Join(s.TempDir(), "backup"), "n2:7000")
+		s.expect(1, "-tls may be outdated", "status", "-tls", s.wrong, "-restart", "n2", "n2:7000")
+	}, both, both, both)
 }

@@ -1,9 +1,11 @@
 package raftadmin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
@@ -64,15 +66,20 @@ func adviseForwarding(leader raft.ServerID, address raft.ServerAddress) string {
 		"Or name the URL of a server's admin handler, which with HTTPS needs a name from that server's certificate", address, leader)
 }
 
-// adviseOnSilentLeader returns advice if a member follows a leader that has not answered.
+// adviseOnSilentLeader returns advice if the leader has not answered, although a member follows it,
+// or it may be a server that refuses the handshake.
 func (r *Report) adviseOnSilentLeader() string {
+	onRefusal := func(s *Server) string { return strings.TrimSuffix(adviseRefusal(string(s.ID), s.Error), ".") }
 	for _, s := range r.Servers {
 		if s.Status == nil {
 			continue
 		}
 		if leader := r.Find(s.Status.Leader.ID); leader != nil && leader.Status == nil {
-			return adviseForwarding(leader.ID, leader.Address)
+			return cmp.Or(onRefusal(leader), adviseForwarding(leader.ID, leader.Address))
 		}
+	}
+	if ids := refusingVoters(r.Servers); len(ids) > 0 {
+		return onRefusal(r.Find(raft.ServerID(ids[0])))
 	}
 	return ""
 }

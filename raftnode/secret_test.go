@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
@@ -36,6 +37,34 @@ func TestOpenPortIsRefusedBeforeTheDirectoryChanges(t *testing.T) {
 		if _, err := os.Stat(tt.config.Dir); !os.IsNotExist(err) {
 			t.Errorf("%s: the directory was created", tt.want)
 		}
+	}
+}
+
+func TestUnrequestedPortAdmitsNobody(t *testing.T) {
+	caller, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Minute, t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer caller.Close()
+	for _, config := range []raftnode.Config{{}, {Insecure: true}, {Listen: "127.0.0.1:0"}} {
+		config.Dir = t.TempDir()
+		_, err := raft.AskStatus(t.Context(), caller, open(t, config).Status().Address)
+		if (err == nil) != (config.Insecure || config.Listen != "") {
+			t.Errorf("%+v: the request for the status returns %v", config, err)
+		}
+	}
+}
+
+// The transport gets a copy of Config.TLS, to which Config.Secret is added.
+func TestSetSecretFailsBesideConfigSecret(t *testing.T) {
+	settings := new(raft.TransportTLS)
+	node := open(t, raftnode.Config{Dir: t.TempDir(), Secret: oldSecret, TLS: settings})
+	if settings.SetSecret(newSecret) == nil {
+		t.Error("SetSecret succeeds, but the server keeps its secret")
+	}
+	stop(t, node)
+	if err := settings.SetSecret(newSecret); err != nil {
+		t.Error(err)
 	}
 }
 

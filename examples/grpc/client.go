@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/hashicorp/raft/examples/grpc/leader"
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
@@ -21,12 +19,16 @@ const (
 
 // takeTickets takes n tickets one after the other and prints them. It then prints how many tickets
 // the cluster has given out in total.
-func takeTickets(ctx context.Context, servers []raft.Server, n int) error {
+func takeTickets(ctx context.Context, servers []raft.Server, n int, files tlsFiles) error {
+	dialing, err := files.clientOption()
+	if err != nil {
+		return err
+	}
 	var addresses []string
 	for _, server := range servers {
 		addresses = append(addresses, string(server.Address))
 	}
-	conn := leader.NewConn(addresses, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn := leader.NewConn(addresses, dialing)
 	defer conn.Close()
 	client := pb.NewTicketsClient(conn)
 	for range n {

@@ -23,6 +23,9 @@ func main() {
 	serve := flag.String("serve", "", "run the server with this `name`")
 	data := flag.String("data", "data", "`directory` in which each server gets a subdirectory")
 	take := flag.Int("take", 0, "run as a client, and take this number of `tickets`")
+	var files tlsFiles
+	flag.StringVar(&files.authority, "ca", "", "`file` with the certificate of the cluster's CA, which turns TLS on")
+	flag.StringVar(&files.certificate, "cert", "", "`file` with this server's certificate and key")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -31,9 +34,9 @@ func main() {
 	switch {
 	case err != nil:
 	case *serve != "":
-		err = runServer(ctx, raft.ServerID(*serve), servers, *data)
+		err = runServer(ctx, raft.ServerID(*serve), servers, *data, files)
 	case *take > 0:
-		err = takeTickets(ctx, servers, *take)
+		err = takeTickets(ctx, servers, *take, files)
 	default:
 		err = fmt.Errorf("either -serve or -take is required; see -help")
 	}

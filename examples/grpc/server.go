@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/raft/raftgrpc"
 	"github.com/hashicorp/raft/raftwal"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
@@ -22,10 +21,14 @@ import (
 const retainedSnapshots = 2
 
 // runServer runs the server named id until ctx ends or the server fails.
-func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir string) error {
+func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir string, files tlsFiles) error {
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 	if i < 0 {
 		return fmt.Errorf("-cluster has no server %s", id)
+	}
+	accepting, dialing, err := files.serverOptions()
+	if err != nil {
+		return err
 	}
 	address := servers[i].Address
 	listener, err := net.Listen("tcp", string(address))
@@ -46,8 +49,7 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 	if err != nil {
 		return err
 	}
-	// Without TLS and raftgrpc.WithTLSServerIDs, the cluster starts only on loopback addresses.
-	transport := raftgrpc.New(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	transport := raftgrpc.New(address, dialing...)
 
 	conf := raft.DefaultConfig()
 	conf.LocalID = id
@@ -65,7 +67,7 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 		return err
 	}
 
-	server := grpc.NewServer()
+	server := grpc.NewServer(accepting)
 	transport.Register(server)
 	pb.RegisterTicketsServer(server, &service{raft: node, state: state})
 	served := make(chan error, 1)

@@ -1,6 +1,7 @@
 package attest
 
 import (
+	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -23,9 +24,12 @@ const (
 	probeMemory   = 5 * time.Minute  // how long a server is probed after the last question about it
 )
 
+// ErrPlainPeer is the result of a test if this server requires TLS, and the peer has none.
+var ErrPlainPeer = errors.New("the peer " + phrase.RunsPlain)
+
 // Probes holds the latest handshake with each peer. A nil *Probes finds nothing.
 type Probes struct {
-	// Shake tries a new connection, and returns only errors about certificates.
+	// Shake tries a new connection, and returns only errors about certificates, and ErrPlainPeer.
 	Shake func(id, addr string) error
 
 	Spawn  func(func()) bool // starts a goroutine, unless the transport is closed
@@ -105,7 +109,10 @@ func (ps *Probes) start(to probed, p *probe, maxAge time.Duration) {
 	running := make(chan struct{})
 	test := func() {
 		refusal := ps.Shake(to.id, to.addr)
-		if refusal != nil && phrase.IsOtherSecret(refusal.Error()) {
+		if errors.Is(refusal, ErrPlainPeer) {
+			ps.refused.Failed(ps.Logger.Error, "a new connection to a peer fails because the peer has no TLS", "peer", to.id,
+				"hint", "give that server the secret or a certificate")
+		} else if refusal != nil && phrase.IsOtherSecret(refusal.Error()) {
 			ps.refused.Failed(ps.Logger.Error, "a new connection to a peer fails because of the secret", "peer", to.id, "error", refusal,
 				"hint", "give all servers the same secret")
 		} else if refusal != nil {

@@ -28,9 +28,28 @@ const authorityName = "raft secret"
 
 // Anyone who reaches a server can test guesses against its certificate at leisure. Only hexadecimal
 // digits pass, because a password, a comment or an unexpanded variable would work just as well.
-var wellFormed = regexp.MustCompile(`^[0-9a-fA-F]{32,}$`)
+var secretDigits = regexp.MustCompile(`[0-9a-fA-F]{32,}`)
 
-var errMalformed = errors.New("a secret is 32 or more random hexadecimal digits, and nothing else; make one with: " + MakeSecret)
+// No error advises a new secret, which would lock a server out of its cluster.
+var (
+	errMalformed = errors.New("a secret is 32 or more random hexadecimal digits, like the output of " + MakeSecret + ", and the same on all servers")
+	errBanned    = errors.New("a secret needs Ed25519, which this process's TLS policy bans: use certificates, or change the GODEBUG setting tlsauth")
+)
+
+// wrappings are what files and shells leave around a secret. The last one matches any text.
+var wrappings = []struct {
+	sign *regexp.Regexp
+	name string
+}{
+	{regexp.MustCompile(`(?m)^\s*#|\s#`), "a comment"},
+	{regexp.MustCompile(`=\s*["']`), "a name, as in KEY=, and quotes"},
+	{regexp.MustCompile(`=`), "a name, as in KEY=,"},
+	{regexp.MustCompile("[\"'`‘’“”]"), "quotes"},
+	{regexp.MustCompile(`\\[nr]`), "a backslash in place of a line break"},
+	{regexp.MustCompile(`[,;]`), "a comma or a semicolon"},
+	{regexp.MustCompile(`\b0[xX]`), "the prefix 0x"},
+	{regexp.MustCompile(``), "other characters"},
+}
 
 // Secret is what a server derives from one secret. It is immutable.
 type Secret struct {
@@ -38,8 +57,10 @@ type Secret struct {
 	// chooses it.
 	Protocol string
 
-	Authority   *x509.CertPool
-	Certificate tls.Certificate
+	Authority *x509.CertPool
+
+	// Certificate has a key that is as good as the secret. Package fmt does not follow the pointer.
+	Certificate *tls.Certificate
 }
 
 // Secrets are those that a server has. Two servers connect if they have one in common.
@@ -47,9 +68,13 @@ type Secrets []*Secret
 
 // ParseSecrets derives TLS from each word of a text. Its error quotes nothing.
 func ParseSecrets(text string) (secrets Secrets, err error) {
-	for word := range strings.FieldsSeq(strings.TrimPrefix(text, "\uFEFF")) {
-		if !wellFormed.MatchString(word) {
-			return nil, errMalformed
+	for word := range strings.FieldsSeq(text) {
+		// Each of several files that were joined may begin with a byte-order mark.
+		if word = strings.Trim(word, "\uFEFF"); word == "" {
+			continue
+		}
+		if secretDigits.FindString(word) != word {
+			return nil, explainMalformed(text)
 		}
 		secret, err := deriveSecret(strings.ToLower(word))
 		if err != nil {
@@ -60,8 +85,31 @@ func ParseSecrets(text string) (secrets Secrets, err error) {
 	if len(secrets) == 0 {
 		return nil, errMalformed
 	}
+	// Package tls exports its policy only through such a question.
+	hello := tls.ClientHelloInfo{SupportedVersions: []uint16{tls.VersionTLS13}, SignatureSchemes: []tls.SignatureScheme{tls.Ed25519}}
+	if hello.SupportsCertificate(secrets[0].Certificate) != nil {
+		return nil, errBanned
+	}
 	return secrets, nil
 }
+
+// explainMalformed says what is wrong with a text that is not just secrets.
+func explainMalformed(text string) error {
+	if strings.Count(text, "\x00") >= 32 {
+		return errors.New("the secret has zero bytes, as in UTF-16: save it as UTF-8")
+	}
+	if !secretDigits.MatchString(text) {
+		return errMalformed
+	}
+	i := 0
+	for !wrappings[i].sign.MatchString(text) {
+		i++
+	}
+	return fmt.Errorf("the text has %s beside the secret: leave only the hexadecimal digits, with one secret on each line", wrappings[i].name)
+}
+
+// SecretsIn returns the parts of a text that have the form of a secret.
+func SecretsIn(text string) []string { return secretDigits.FindAllString(text, -1) }
 
 func deriveSecret(digits string) (*Secret, error) {
 	seed, err := hkdf.Key(sha256.New, []byte(digits), nil, "raft authority 1", ed25519.SeedSize)
@@ -86,7 +134,7 @@ func deriveSecret(digits string) (*Secret, error) {
 	s := &Secret{
 		Protocol:    fmt.Sprintf("raft-secret-%x", fingerprint[:8]),
 		Authority:   x509.NewCertPool(),
-		Certificate: tls.Certificate{Certificate: [][]byte{own.Raw}, PrivateKey: ownKey, Leaf: own},
+		Certificate: &tls.Certificate{Certificate: [][]byte{own.Raw}, PrivateKey: ownKey, Leaf: own},
 	}
 	s.Authority.AddCert(authority)
 	return s, nil

@@ -3,6 +3,9 @@ package attest
 import (
 	"crypto/ed25519"
 	"encoding/hex"
+	"fmt"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -29,15 +32,44 @@ func TestDerivationOfASecret(t *testing.T) {
 }
 
 func TestMalformedSecrets(t *testing.T) {
-	for _, text := range []string{
-		"", "\n", testSecret[1:], "0x" + testSecret, `"` + testSecret + `"`, "# ours\n" + testSecret, testSecret + "\nabc",
-		"${RAFT_SECRET}", "correct-horse-battery-staple-and-more",
-	} {
+	for _, text := range []string{"", "\n", "\uFEFF", testSecret[1:], "${RAFT_SECRET}", "correct-horse-battery-staple-and-more"} {
 		if _, err := ParseSecrets(text); err != errMalformed {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
-	if _, err := ParseSecrets(testSecret + "f"); err != nil {
-		t.Errorf("33 digits: %v", err)
+	for _, text := range []string{testSecret + "f", "\uFEFF" + testSecret + "\r\n\n\uFEFF" + testSecret} {
+		if _, err := ParseSecrets(text); err != nil {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestErrorNamesTheWrappingOfASecret(t *testing.T) {
+	for text, want := range map[string]string{
+		`"S"`: "quotes", "'S'\n": "quotes", "KEY=S": "KEY=", `export KEY="S"`: "KEY=, and quotes", "# ours\nS": "a comment",
+		"S # ours": "a comment", "0xS": "0x", "S,S": "comma", `S\nS`: "backslash", "S\nabc": "other characters",
+		"\xff\xfe" + strings.Repeat("a\x00", 32): "UTF-16",
+	} {
+		_, err := ParseSecrets(strings.ReplaceAll(text, "S", testSecret))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), MakeSecret) || len(SecretsIn(err.Error())) > 0 {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
+}
+
+// Package tls reads its policy when a process starts.
+func TestSecretUnderATLSPolicy(t *testing.T) {
+	const variable = "ATTEST_TEST_POLICY"
+	if os.Getenv(variable) != "" {
+		_, err := ParseSecrets(testSecret)
+		fmt.Println("result:", err)
+		return
+	}
+	for policy, want := range map[string]error{"tlsauth=no256ecc": errBanned, "tlsauth=pq": errBanned, "tlskex=pq": nil, "fips140=on": nil} {
+		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), variable+"=1", "GODEBUG="+policy, "GORACE=atexit_sleep_ms=0")
+		if output, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(output), fmt.Sprintln("result:", want)) {
+			t.Errorf("%s: got %s (%v), want %v", policy, output, err, want)
+		}
 	}
 }

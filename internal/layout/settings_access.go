@@ -8,6 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // Access holds the fields of raftnode.Config and raftgroups.Config that say who may use the Raft
@@ -19,7 +21,7 @@ type Access struct {
 }
 
 var errOpen = errors.New("anyone who reaches the Raft port could read and replace all data: " +
-	"give all servers the same Config.Secret (make one with: " + attest.MakeSecret + ") or certificates in Config.TLS, " +
+	"give all servers the same Config.Secret (if the cluster has none yet, make one with: " + attest.MakeSecret + ") or certificates in Config.TLS, " +
 	"or set Config.Insecure if only the servers reach that port. " +
 	"If the cluster already runs without TLS, restart one server at a time with Secret and Insecure, and then with Secret alone")
 
@@ -41,12 +43,21 @@ func (a Access) TransportTLS() (*raft.TransportTLS, error) {
 	if a.Secret == "" {
 		return a.TLS, nil
 	}
-	tls := raft.TransportTLS{AllowPlain: a.Insecure}
+	tls := &raft.TransportTLS{AllowPlain: a.Insecure}
 	if a.TLS != nil {
-		tls = *a.TLS
+		tls = private.CopyTLS(a.TLS).(*raft.TransportTLS)
 	}
 	if err := tls.SetSecret(a.Secret); err != nil {
 		return nil, fmt.Errorf("Config.Secret: %w", err)
 	}
-	return &tls, nil
+	return tls, nil
+}
+
+// HideSecret returns what a printed Config shows of its secret. That is no valid secret, so a server
+// does not start with a Config that was read back.
+func HideSecret(secret string) string {
+	if secret == "" {
+		return ""
+	}
+	return phrase.Hidden
 }

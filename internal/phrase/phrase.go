@@ -37,13 +37,42 @@ const (
 
 	// NoCommonSecret follows the two ends of a handshake that has failed for want of a secret.
 	NoCommonSecret = "have no secret in common"
+
+	// RunsPlain ends the report of a failed handshake, after ": B ", if the server B has no TLS.
+	RunsPlain = "runs without TLS"
+
+	// TLSOnly is the answer to a request in plaintext.
+	TLSOnly = "this server takes connections with TLS only"
+
+	// OpenBesideSecret begins the notice of a server that has a secret, and accepts plaintext too.
+	OpenBesideSecret = "the Raft port is open to anyone despite the secret"
 )
+
+// Hidden stands for a secret in a text.
+const Hidden = "[hidden]"
 
 // IsOtherCluster reports whether a text is or quotes the refusal of a server of another cluster.
 func IsOtherCluster(text string) bool { return strings.Contains(text, OtherCluster) }
 
 // IsOtherSecret reports whether a text is or quotes the failure of a handshake for want of a secret.
 func IsOtherSecret(text string) bool { return strings.Contains(text, NoCommonSecret) }
+
+// IsTLSOnly reports whether a text is or quotes the refusal of a request in plaintext.
+func IsTLSOnly(text string) bool { return strings.Contains(text, TLSOnly) }
+
+// IsOpenBesideSecret reports whether a text is or quotes the notice OpenBesideSecret.
+func IsOpenBesideSecret(text string) bool { return strings.Contains(text, OpenBesideSecret) }
+
+var runsPlain = regexp.MustCompile(`^.*: (.+) ` + RunsPlain + `$`)
+
+// PlainServer returns the ID of the server without TLS in the report of a failed handshake, or ""
+// if the handshake has failed for another reason.
+func PlainServer(text string) string {
+	if m := runsPlain.FindStringSubmatch(text); m != nil {
+		return m[1]
+	}
+	return ""
+}
 
 // HasAddedReplica reports whether AddServer has added a read replica, and so has given it no vote.
 func HasAddedReplica(err error) bool { return strings.Contains(err.Error(), StaysNonvoter) }

@@ -47,6 +47,10 @@ var (
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
+	// CopyTLS copies a *raft.TransportTLS. While a transport uses the copy, SetSecret takes the
+	// original for in use too.
+	CopyTLS func(settings any) any
+
 	// GaugesOf returns the Gauges of a *raft.Raft.
 	GaugesOf func(node any) Gauges
 

@@ -129,7 +129,10 @@ func (n *Transport) asksForCertificate(ctx context.Context, users *tls.Config, a
 	return asks, asks || err == nil
 }
 
-// verifyServer verifies a server's certificate as crypto/tls does, except for the host name.
+// verifyServer verifies a server's chain with crypto/x509, and runs the callbacks of c. Unlike
+// crypto/tls, it checks no host name, and does not apply the policy of FIPS mode or of the GODEBUG
+// setting tlsauth to the chain, because Go does not export that. The handshake itself still applies
+// the policy to the server's own key.
 func verifyServer(c *tls.Config, state tls.ConnectionState) error {
 	certs := state.PeerCertificates
 	options := x509.VerifyOptions{Roots: cmp.Or(c.RootCAs, c.ClientCAs), Intermediates: x509.NewCertPool()}

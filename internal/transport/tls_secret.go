@@ -18,8 +18,7 @@ var (
 	// other lacks.
 	ErrOtherSecret = errors.New("the two ends " + phrase.NoCommonSecret)
 
-	errOpenBesideSecret = errors.New("the Raft port is open to anyone despite the secret: " +
-		"restart without Insecure (AllowPlain) once all servers have the secret")
+	errOpenBesideSecret = errors.New(phrase.OpenBesideSecret + ": restart without Insecure (AllowPlain) once all servers have the secret")
 )
 
 // otherSecretError is ErrOtherSecret, together with the certificate that the server has presented.
@@ -40,7 +39,7 @@ func (n *Transport) CheckSecretProtects() error {
 
 // secretConfig returns the configuration of a handshake with one secret.
 func secretConfig(s *attest.Secret) *tls.Config {
-	return &tls.Config{Certificates: []tls.Certificate{s.Certificate}, RootCAs: s.Authority, MinVersion: tls.VersionTLS13}
+	return &tls.Config{Certificates: []tls.Certificate{*s.Certificate}, RootCAs: s.Authority, MinVersion: tls.VersionTLS13}
 }
 
 // configForClient chooses a server's configuration by the protocols that its client offers.
@@ -48,6 +47,9 @@ func (l *tlsLayer) configForClient(offered []string) (*tls.Config, *attest.Secre
 	if s := l.secrets.Find(offered...); s != nil {
 		c := secretConfig(s)
 		c.NextProtos = []string{s.Protocol}
+		if users, err := l.currentConfig(); err == nil { // a secret works without the certificates
+			c.CurvePreferences = users.CurvePreferences
+		}
 		return c, s, nil
 	}
 	if l.config == nil { // the certificate shows the client that it needs a secret
@@ -61,7 +63,7 @@ func (l *tlsLayer) configForClient(offered []string) (*tls.Config, *attest.Secre
 // it chooses among the user's as package tls does.
 func clientCertificate(s *attest.Secret, users *tls.Config, request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	if s != nil {
-		return &s.Certificate, nil
+		return s.Certificate, nil
 	}
 	if users.GetClientCertificate != nil {
 		return users.GetClientCertificate(request)

@@ -1,0 +1,133 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/transport"
+	"github.com/hashicorp/raft/raftadmin/internal/words"
+)
+
+// This file judges servers that have missed the secret, and servers that refuse the handshake of
+// whoever asks for their status. Such a server runs, and the fault may be the asker's.
+
+// refusesHandshake reports whether the text of a failed request shows a server that runs, but has no
+// TLS in common with the asker. An expired certificate does not count, since its holder is known to
+// be at fault.
+func refusesHandshake(text string) bool {
+	return phrase.IsTLSOnly(text) || attest.IsRefusal(text) && !isAboutDates(text)
+}
+
+// refusingVoters returns the IDs of the voters that refuse the handshake, and of which nothing else
+// is known.
+func refusingVoters(servers []Server) (ids []string) {
+	for _, s := range servers {
+		if s.Voter && s.Level == Unknown && refusesHandshake(s.Error) {
+			ids = append(ids, string(s.ID))
+		}
+	}
+	return ids
+}
+
+// mayHideLeader reports whether the servers that answer have no leader, while those that refuse the
+// handshake may have one.
+func (v *clusterView) mayHideLeader(q quorum) bool {
+	return !v.hasLeader() && !q.isLost() && len(refusingVoters(v.servers)) > 0
+}
+
+// adviseRefusal returns the advice on a server whose status request has failed with the given text,
+// or "" unless it refuses the handshake.
+func adviseRefusal(name, text string) string {
+	switch {
+	case !refusesHandshake(text):
+		return ""
+	case phrase.IsTLSOnly(text):
+		return name + " runs, but requires TLS: ask at its Raft address, and name the file of its secret in -tls, or those of your certificate and of the CA."
+	case phrase.IsOtherSecret(text):
+		return fmt.Sprintf("%s runs, but does not accept the secret with which it was asked. The file of -tls may be outdated: use the current one. "+
+			"Only if that is refused too, give %[1]s the current secret.", name)
+	default:
+		id := raft.ServerID(name)
+		return adviseCertificate(id, failedHandshakeWithRaftctl(id, text))[0]
+	}
+}
+
+// adviseRefusals returns the advice on all servers that refuse the handshake, by their addresses.
+func adviseRefusals(answers []statusAnswer) (advice []string) {
+	for _, a := range answers {
+		if a.status == nil && refusesHandshake(a.err.Error()) {
+			advice = append(advice, adviseRefusal(string(a.address), a.err.Error()))
+		}
+	}
+	return advice
+}
+
+// adviseSecret returns the advice on a member that has no secret in common with the other end of a
+// handshake. If that is raftctl, nothing shows which of the two is outdated.
+func (c certificateFinding) adviseSecret(id raft.ServerID) string {
+	if c.caller == raftctlName {
+		return adviseRefusal(string(id), c.Error)
+	}
+	return adviseSecret(id)
+}
+
+func adviseSecret(id raft.ServerID) string {
+	return fmt.Sprintf("Restart %s with the same secret as the other servers.", id)
+}
+
+func advisePlain(id raft.ServerID) string {
+	return fmt.Sprintf("%s %s, so it can't connect to a server that requires TLS. Restart %[1]s with the same secret as the other servers, "+
+		"or with a certificate if they have those.", id, phrase.RunsPlain)
+}
+
+// isOpenBesideSecret reports whether a server has a secret, and accepts plaintext too.
+func isOpenBesideSecret(s *raft.Status) bool {
+	return phrase.IsOpenBesideSecret(ownProblem(s, health.Misconfigured).Error)
+}
+
+// secretFindingAt returns what raftctl's failed handshake shows about the secret of a member that
+// the cluster hears from. A hang-up may be a gateway's, so it counts only while the cluster is taking
+// a secret.
+func (v *clusterView) secretFindingAt(m raft.Member, a statusAnswer) certificateFinding {
+	switch isHeard := isReachedByLeader(m.Replication) || m.ID == v.latestStatus.Leader.ID && v.hasLeader(); {
+	case !isHeard:
+	case phrase.IsOtherSecret(a.err.Error()):
+		return failedHandshakeWithRaftctl(m.ID, a.err.Error())
+	case transport.IsHandshakeHangUp(a.err) && slices.ContainsFunc(v.answers, func(a statusAnswer) bool { return isOpenBesideSecret(a.status) }):
+		return certificateFinding{}.refusedWith(fmt.Sprintf("it has missed the secret: %s %s", m.ID, phrase.RunsPlain))
+	}
+	return certificateFinding{}
+}
+
+// markPlain marks the members that report no TLS, if another member has a secret or requires TLS.
+// That alone lowers no rating, because it is so during the first rolling restart with a secret.
+func markPlain(servers []Server) {
+	if !slices.ContainsFunc(servers, func(s Server) bool { return isOpenBesideSecret(s.Status) || phrase.IsTLSOnly(s.Error) }) {
+		return
+	}
+	for i, s := range servers {
+		servers[i].isPlain = s.Status != nil && s.Status.Certificate == nil
+	}
+}
+
+// adviseHandshakes returns the advice on a member that has no TLS, or that refuses the handshake for
+// a reason that no other server reports.
+func (s *Server) adviseHandshakes() []string {
+	switch {
+	case s.isPlain:
+		return []string{advisePlain(s.ID)}
+	case s.certificate.Error == "" && refusesHandshake(s.Error):
+		return []string{adviseRefusal(string(s.ID), s.Error)}
+	default:
+		return nil
+	}
+}
+
+// summarizeRefusals returns the summary of a cluster whose leader may be among the given voters.
+func summarizeRefusals(ids []string) string {
+	return fmt.Sprintf("%s may be %s, whose TLS handshake fails.", hiddenLeaderText, words.JoinWithOr(ids))
+}
