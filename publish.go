@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -516,6 +517,9 @@ func (s *shared) addParts(status *Status) {
 	}
 	for _, w := range s.watched.all() {
 		add(w.condition, w.cause())
+	}
+	if what := s.awaited.Load(); what != nil && status.LastIndex == 0 && (phrase.IsOtherSecret(*what) || phrase.IsTLSOnly(*what)) {
+		add(health.Misconfigured, errors.New("it waits for "+*what))
 	}
 	add(health.Misconfigured, s.checkSuffrage())
 }

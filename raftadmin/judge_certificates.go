@@ -77,8 +77,8 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) certificateFi
 	}
 	if a.status == nil && isReachedByLeader(m.Replication) && attest.IsRefusal(a.err.Error()) {
 		c = failedHandshakeWithRaftctl(m.ID, a.err.Error())
-	} else if a.status == nil {
-		c = v.secretFindingAt(m, a)
+	} else if found := v.secretFindingAt(m, a); found.Error != "" {
+		c = found
 	}
 	distrusters := map[raft.ServerID]bool{}
 	for _, other := range v.answers {
@@ -181,7 +181,7 @@ func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
-		advice = appendNew(advice, slices.Concat(adviseCertificate(s.ID, s.certificate), s.adviseHandshakes()))
+		advice = appendNew(advice, slices.Concat(adviseCertificate(s.ID, s.certificate), s.adviseHandshakes(servers)))
 	}
 	return advice
 }

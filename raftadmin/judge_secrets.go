@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -56,14 +57,22 @@ func adviseRefusal(name, text string) string {
 	}
 }
 
-// adviseRefusals returns the advice on all servers that refuse the handshake, by their addresses.
-func adviseRefusals(answers []statusAnswer) (advice []string) {
+// adviseBeforeFounding returns the advice on the handshakes that fail while no server is a member.
+// Those of raftctl come first. A waiting server reports only the one at which it is stuck.
+func adviseBeforeFounding(answers []statusAnswer) (advice []string) {
+	var reported []string
 	for _, a := range answers {
-		if a.status == nil && refusesHandshake(a.err.Error()) {
+		switch own := ownProblem(a.status, health.Misconfigured).Error; {
+		case refusesHandshake(own):
+			reported = append(reported, fmt.Sprintf("Give all servers the same secret. %s reports that %s.", a.address, own))
+		case a.status != nil:
+		case refusesHandshake(a.err.Error()):
 			advice = append(advice, adviseRefusal(string(a.address), a.err.Error()))
+		case errors.Is(a.err, transport.ErrHungUp):
+			advice = append(advice, fmt.Sprintf("%s: %s.", a.address, innermostErrorMessage(a.err)))
 		}
 	}
-	return advice
+	return append(advice, reported...)
 }
 
 // adviseSecret returns the advice on a member that has no secret in common with the other end of a
@@ -89,42 +98,48 @@ func isOpenBesideSecret(s *raft.Status) bool {
 	return phrase.IsOpenBesideSecret(ownProblem(s, health.Misconfigured).Error)
 }
 
-// secretFindingAt returns what raftctl's failed handshake shows about the secret of a member that
-// the cluster hears from. A hang-up may be a gateway's, so it counts only while the cluster is taking
-// a secret.
-func (v *clusterView) secretFindingAt(m raft.Member, a statusAnswer) certificateFinding {
-	switch isHeard := isReachedByLeader(m.Replication) || m.ID == v.latestStatus.Leader.ID && v.hasLeader(); {
-	case !isHeard:
+// isHeard reports whether the leader reaches a member, or the member leads.
+func (v *clusterView) isHeard(m raft.Member) bool {
+	return isReachedByLeader(m.Replication) || m.ID == v.latestStatus.Leader.ID && v.hasLeader()
+}
+
+// secretFindingAt returns what the requests for the statuses show about a member's secret.
+func (v *clusterView) secretFindingAt(m raft.Member, a statusAnswer) (c certificateFinding) {
+	requiresTLS := func(other raft.Member) bool {
+		err := v.statusAnswerOf(other.ID, other.Address).err
+		return err != nil && phrase.IsTLSOnly(err.Error()) && v.isHeard(other)
+	}
+	var isPlain bool
+	switch {
+	case a.status != nil:
+		isPlain = a.status.Certificate == nil && slices.ContainsFunc(v.latestStatus.Members, requiresTLS)
+	case !v.isHeard(m):
 	case phrase.IsOtherSecret(a.err.Error()):
 		return failedHandshakeWithRaftctl(m.ID, a.err.Error())
-	case transport.IsHandshakeHangUp(a.err) && slices.ContainsFunc(v.answers, func(a statusAnswer) bool { return isOpenBesideSecret(a.status) }):
-		return certificateFinding{}.refusedWith(fmt.Sprintf("it has missed the secret: %s %s", m.ID, phrase.RunsPlain))
+	default: // a hang-up may be a gateway's, so it counts only while the cluster is taking a secret
+		isPlain = transport.IsHandshakeHangUp(a.err) && slices.ContainsFunc(v.answers, func(a statusAnswer) bool { return isOpenBesideSecret(a.status) })
 	}
-	return certificateFinding{}
+	if isPlain {
+		return c.refusedWith(fmt.Sprintf("it has missed the secret or its certificate: %s %s", m.ID, phrase.RunsPlain))
+	}
+	return c
 }
 
-// markPlain marks the members that report no TLS, if another member has a secret or requires TLS.
-// That alone lowers no rating, because it is so during the first rolling restart with a secret.
-func markPlain(servers []Server) {
-	if !slices.ContainsFunc(servers, func(s Server) bool { return isOpenBesideSecret(s.Status) || phrase.IsTLSOnly(s.Error) }) {
-		return
-	}
-	for i, s := range servers {
-		servers[i].isPlain = s.Status != nil && s.Status.Certificate == nil
-	}
-}
-
-// adviseHandshakes returns the advice on a member that has no TLS, or that refuses the handshake for
-// a reason that no other server reports.
-func (s *Server) adviseHandshakes() []string {
+// adviseHandshakes returns the advice on a member that refuses the handshake, or that lacks the TLS
+// of others, unless a finding on its certificate covers that. It lowers no rating, because servers
+// lack the secret during the first rolling restart with it.
+func (s *Server) adviseHandshakes(all []Server) []string {
+	isPlain := s.Status != nil && s.Status.Certificate == nil
 	switch {
-	case s.isPlain:
-		return []string{advisePlain(s.ID)}
-	case s.certificate.Error == "" && refusesHandshake(s.Error):
+	case s.certificate.Error != "":
+	case refusesHandshake(s.Error):
 		return []string{adviseRefusal(string(s.ID), s.Error)}
-	default:
-		return nil
+	case isPlain && slices.ContainsFunc(all, func(other Server) bool { return isOpenBesideSecret(other.Status) }):
+		return []string{fmt.Sprintf("%s %s: restart it with the secret and Insecure (AllowPlain), before any server drops Insecure.", s.ID, phrase.RunsPlain)}
+	case isPlain && slices.ContainsFunc(all, func(other Server) bool { return phrase.IsTLSOnly(other.Error) }):
+		return []string{advisePlain(s.ID)}
 	}
+	return nil
 }
 
 // summarizeRefusals returns the summary of a cluster whose leader may be among the given voters.

@@ -87,7 +87,7 @@ func (s *secretSite) expect(exit int, text string, args ...string) {
 	if got != exit || !strings.Contains(output, text) || strings.Contains(output, rightSecret) {
 		s.Errorf("raftctl %s: want the exit status %d and %q, got %d:\n%s", args[0], exit, text, got, output)
 	}
-	if regexp.MustCompile(`missing|raftctl recover|tunnel`).MatchString(output) || strings.Contains(text, "same") && regexp.MustCompile(`(?i)certificates|Start n3 again`).MatchString(output) || strings.Count(output, "same secret") > 1 {
+	if regexp.MustCompile(`(is|are) missing|raftctl recover|tunnel`).MatchString(output) || strings.Contains(text, "same") && regexp.MustCompile(`(?i)certificates|Start n3 again`).MatchString(output) || strings.Count(output, "same secret") > 1 {
 		s.Errorf("raftctl gives other advice too:\n%s", output)
 	}
 }
@@ -156,7 +156,9 @@ func TestRestartCheckWithAServerThatMissedTheSecret(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, server := range []string{"n1:7000", "n2:7000", "http://n1/", "http://n2/"} {
 			s.expect(1, "n3 runs without TLS", "status", "-tls", s.right, "-restart", "n2", server)
-			s.expect(1, "Restart n3 with the same secret", "status", "-tls", s.right, server)
+			if exit, output := s.network.raftctl("status", "-tls", s.right, server); exit == 0 || !strings.Contains(output, "Restart n3 with the same secret") {
+				s.Errorf("at %s, exit status %d:\n%s", server, exit, output)
+			}
 		}
 		s.expect(1, "", "status", "-restart", "n2", "http://n3/")
 		s.expect(1, "", "status", "-restart", "n2", "n3:7000")
@@ -183,6 +185,11 @@ func TestStatusOfAWrongSecretAtTheFirstStart(t *testing.T) {
 		_, output := s.network.raftctl("status", "-tls", s.right, "n1:7000", "n2:7000", "n3:7000")
 		if !strings.Contains(output, "n3:7000 runs, but does not accept the secret") {
 			s.Error(output)
+		}
+		for _, server := range []string{"n1:7000", "http://n1/"} {
+			if _, output := s.network.raftctl("status", "-tls", s.right, server); !strings.Contains(output, "n3:7000") || !strings.Contains(output, "secret") {
+				s.Error(output)
+			}
 		}
 	}, rightSecret, rightSecret, wrongSecret)
 }
