@@ -16,9 +16,9 @@ import (
 // This file judges servers that have missed the secret, and servers that refuse the handshake of
 // whoever asks for their status. Such a server runs, and the fault may be the asker's.
 
-// refusesHandshake reports whether the text of a failed request shows a server that runs, but has no
-// TLS in common with the asker. An expired certificate does not count, since its holder is known to
-// be at fault.
+// refusesHandshake reports whether the text of a failed request shows a server that runs, but has
+// no TLS in common with the asker. An expired certificate does not count, since its holder is known
+// to be at fault.
 func refusesHandshake(text string) bool {
 	return phrase.IsTLSOnly(text) || attest.IsRefusal(text) && !isAboutDates(text)
 }

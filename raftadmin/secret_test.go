@@ -29,8 +29,8 @@ type secretSite struct {
 
 var rightSecret, wrongSecret = strings.Repeat("0a", 16), strings.Repeat("1b", 16)
 
-// withSecretSites runs a test on servers and on hosts that have started with the given secrets, which
-// default to the right one. An empty secret means no TLS.
+// withSecretSites runs a test on servers and on hosts that have started with the given secrets,
+// which default to the right one. An empty secret means no TLS.
 func withSecretSites(t *testing.T, test func(s *secretSite), secrets ...string) {
 	for _, kind := range []string{"servers", "hosts"} {
 		t.Run(kind, func(t *testing.T) {

@@ -46,7 +46,7 @@ func TestUnrequestedPortAdmitsNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer caller.Close()
-	for _, config := range []raftnode.Config{{}, {Insecure: true}, {Listen: "127.0.0.1:0"}} {
+	for _, config := range []raftnode.Config{{}, {Insecure: true}, {Listen: child.FreeAddrs(t, 1)[0]}} {
 		config.Dir = t.TempDir()
 		_, err := raft.AskStatus(t.Context(), caller, open(t, config).Status().Address)
 		if (err == nil) != (config.Insecure || config.Listen != "") {

@@ -53,8 +53,8 @@ func (a Access) TransportTLS() (*raft.TransportTLS, error) {
 	return tls, nil
 }
 
-// HideSecret returns what a printed Config shows of its secret. That is no valid secret, so a server
-// does not start with a Config that was read back.
+// HideSecret returns what a printed Config shows of its secret. That is no valid secret, so a
+// server does not start with a Config that was read back.
 func HideSecret(secret string) string {
 	if secret == "" {
 		return ""
