@@ -612,7 +612,7 @@ func TestUnfitSnapshotIsReportedUntilThereIsRoom(t *testing.T) {
 func TestUnfitSnapshotOfAnAbandonedRestoreIsForgotten(t *testing.T) {
 	s := newSpaceStage(t)
 	n := s.node("n2").raft
-	n.noteOversizedSnapshot(&InstallSnapshotRequest{LastLogIndex: restoreIndexGap, LastLogTerm: n.hardState.term}, snapdir.ErrTooLarge)
+	n.noteOversizedSnapshot(&InstallSnapshotRequest{LastLogIndex: 1 << 32, LastLogTerm: n.hardState.term}, snapdir.ErrTooLarge)
 	if s.perform("apply n1 a", "wait 100ms n1"); n.diskSpace.oversized.err == nil {
 		t.Error("a commit in the snapshot's term has ended the condition")
 	}

@@ -577,11 +577,11 @@ type leaderWatch = handoff.Watch[LeaderInfo]
 // seen. The token is the index of a committed entry of this leadership, after its last restore, so
 // every later leader and every successful restore has a higher one.
 //
-// A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
-// Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
-// systems that remember tokens. The same holds for a cluster or group that is created anew;
-// [Raft.Restore] says when one restore is not enough there. A service without commands and without
-// a join list is created anew if lost disks leave it no majority, as one does in a cluster of two.
+// While the clocks are right, tokens also rise in a new cluster that restores a backup, and after a
+// recovery by raftctl, by raftnode, or by [RecoverCluster] without an FSM, which names the limits.
+// They start again in a cluster or group that is created anew without a restore. A service without
+// commands and without a join list is created anew if lost disks leave it no majority, as one does
+// in a cluster of two.
 func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
 	r.hasJobs.Store(true)
 	for ctx.Err() == nil {
@@ -602,7 +602,7 @@ func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, to
 // end of the log at its beginning. That entry is of this term, and a job waits until it is applied,
 // which proves that it is committed.
 func (n *node) updateJobs() {
-	if n.leadership == nil || n.isRestoringUserSnapshot || n.isDiverged() {
+	if n.leadership == nil || n.isRestoringUserSnapshot || n.raise.isFirst || n.isDiverged() {
 		n.jobPeriods.End()
 	} else {
 		n.jobPeriods.Begin(n.log.last.index)

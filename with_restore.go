@@ -49,9 +49,10 @@ type restoreCall struct {
 	lastEntry entryID     // the index and term under which the snapshot is stored
 	config    configEntry // the cluster's current membership, which is stored with the snapshot
 
-	// aboveIndex is far above every index that this cluster or the snapshot's original cluster can
-	// have used; see indexAboveBackup. The snapshot gets a still higher index.
+	// aboveIndex is the index before the snapshot's, which must not be used before dueAt; see
+	// chooseIndex.
 	aboveIndex uint64
+	dueAt      time.Time
 
 	// savesOldState makes the leader take a snapshot to roll back to. RestoreBackup sets it.
 	// Restore does not, and takes no snapshot in hashicorp/raft either: the caller may hold a lock
@@ -83,30 +84,26 @@ type restoreWrittenEvent struct {
 // replacing the log.
 var errUserRestoring = errors.New("a user's snapshot is being restored")
 
-// restoreIndexGap is the gap in log indexes left below a user's snapshot. It exceeds the number of
-// entries that a cluster can write while the snapshot is being read.
-const restoreIndexGap = progress.RestoreGap
-
-// indexAboveBackup returns an index above those that the backup's original cluster has used.
-// Services derive version numbers from indexes, so an index must not be reused. index is the
-// backup's last index, if known, but the cluster wrote an unknown number of entries afterwards. So
-// the result is also above the current time in microseconds since 1970. A cluster that averages
-// less than a million entries per second never reaches that number, even if it began at the index
-// of an earlier Restore. Only repeated restores take it further ahead; see [Raft.Restore].
-func indexAboveBackup(index uint64, now time.Time) uint64 {
-	return max(index, uint64(max(now.UnixMicro(), 0))) + restoreIndexGap
+// chooseIndex puts the snapshot above the log, which ends at last, and above all indexes that the
+// backup's original cluster has used, also after the backup. Services derive version numbers from
+// indexes, so an index must not be reused.
+func (call *restoreCall) chooseIndex(last uint64, now time.Time) {
+	index, dueAt := progress.RestoreIndex(max(last, call.meta.Index), now)
+	call.aboveIndex, call.dueAt = index-1, dueAt
 }
 
 // beginRestore starts to read a user's snapshot, unless a leadership transfer or another restore is
 // running. A running restore whose reader has hung is failed and replaced.
 //
 // The snapshot's index is chosen now. It must stay above all entries that the cluster writes during
-// the read, so that none can be mistaken for one written after the restore; see restoreIndexGap.
+// the read, so that none can be mistaken for one written after the restore.
 func (l *leadership) beginRestore(call *restoreCall) {
 	n := l.node
 	switch {
 	case l.transfer.isRunning():
 		call.future.respond(ErrLeadershipTransferInProgress)
+	case n.raise.holds():
+		n.raise.restores = append(n.raise.restores, call)
 	case l.restore.isMakingProgress(n.now):
 		call.future.respond(refusal("cannot restore snapshot now, another one is being restored"))
 	case call.meta.Version < SnapshotVersionMin || call.meta.Version > SnapshotVersionMax:
@@ -174,6 +171,8 @@ func (s *shared) writeRestore(call *restoreCall) (SnapshotSink, error) {
 		err = fmt.Errorf("failed to write snapshot: %w", err)
 	} else if n != call.meta.Size {
 		err = fmt.Errorf("failed to write snapshot, size didn't match (%d != %d)", n, call.meta.Size)
+	} else {
+		err = sleepUnlessClosed(time.Until(call.dueAt), call.abandoned, s.stopping)
 	}
 	if err != nil {
 		_ = sink.Cancel() // the first error is the one to report
@@ -226,7 +225,7 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 // for those two commits, and check them by the commit index (R8). The restore moves the commit
 // index past the whole log, so both checks would pass even if the entries had never been committed.
 func (l *leadership) isRestoreReady() bool {
-	return l.restore != nil && l.restore.sink != nil && l.node.commit >= l.firstIndexOfTerm && l.node.configs.latest().index <= l.node.commit
+	return l.restore != nil && l.restore.sink != nil && l.isSettled()
 }
 
 // advanceRestore closes the sink that holds a user's snapshot once that is allowed, and then has
@@ -264,7 +263,7 @@ func (l *leadership) advanceRestore() {
 // updates the snapshot's configuration.
 func (n *node) refreshRestoreSnapshot(call *restoreCall) error {
 	if n.log.last.index >= call.lastEntry.index {
-		return fmt.Errorf("the cluster has written more than %d entries while the snapshot was read", uint64(restoreIndexGap))
+		return errors.New("the cluster has written too many entries while the snapshot was read: call Restore again")
 	}
 	latest := n.configs.latest()
 	if latest.index == call.config.index {
@@ -340,15 +339,22 @@ func (n *node) finishRestore(attempt *restoreAttempt) {
 	}
 	l.futures = nil
 	n.proposals.failMatching(queuedBeforeRestoreError)
-	l.backlog.dropApplied(call.lastEntry.index)
 	n.continueLogFromSnapshot(call.lastEntry, attempt.snapshot, call.config)
+	call.noop = l.spreadSnapshot()
+	n.telemetry.userRestored(n.log.snapshotEnd.index, call.startedAt)
+	n.resumeAfterRestore(attempt, nil)
+}
+
+// spreadSnapshot schedules every peer to receive the snapshot that has replaced the leader's log, and
+// returns the no-op entry that it appends after it.
+func (l *leadership) spreadSnapshot() *logFuture {
+	l.backlog.dropApplied(l.node.log.snapshotEnd.index)
 	for _, p := range l.members.peers {
 		p.progress.Install()
 	}
-	call.noop = newLogFuture(Log{Type: LogNoop})
-	l.appendLocal([]*logFuture{call.noop})
-	n.telemetry.userRestored(n.log.snapshotEnd.index, call.startedAt)
-	n.resumeAfterRestore(attempt, nil)
+	noop := newLogFuture(Log{Type: LogNoop})
+	l.appendLocal([]*logFuture{noop})
+	return noop
 }
 
 // queuedBeforeRestoreError returns the error for a queued proposal that was meant for the state
@@ -411,7 +417,7 @@ func (l *leadership) isRestoreStuck(atLeast time.Duration) bool {
 
 // restoreKeepsLeader reports whether a restore forbids automatic leadership transfers.
 func (l *leadership) restoreKeepsLeader() bool {
-	if l.isRestoreUncommitted() {
+	if l.isRestoreUncommitted() || l.node.raise.isStoring() {
 		return true
 	}
 	return l.restore != nil && !(l.isRestoreStuck(maxHang) && l.restore.savingOldStateSince.IsZero())
@@ -472,7 +478,7 @@ func (l *leadership) checkRestore() {
 // may proceed. Restore is meant for disasters, so it also proceeds if that snapshot fails or its
 // Persist hangs. A rollback then uses the previous snapshot and applies the log again.
 func (n *node) saveOldState(call *restoreCall) bool {
-	if _, ok := asRevocableSink(call.sink); !ok || !call.savesOldState {
+	if _, ok := asRevocableSink(call.sink); !ok || !call.savesOldState || n.owesRaise() { // snapshots fail then
 		return true
 	}
 	schedule, isSaved := &n.snapshotSchedule, n.log.snapshotEnd.index == n.appliedIndex()

@@ -745,23 +745,6 @@ func TestRestoreArguments(t *testing.T) {
 	}
 }
 
-// After a restore, the log continues at an index that the original cluster cannot have reached,
-// even if that cluster kept writing after the backup. Services use indexes as version numbers, so
-// no index may be used twice.
-func TestIndexesAfterARestore(t *testing.T) {
-	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	begin := indexAboveBackup(1000, now)
-	const busy = 900_000 // This is the write rate of a very busy cluster, per second.
-	backup := begin + 100
-	later := 24 * time.Hour
-	if used := begin + busy*uint64(later/time.Second); indexAboveBackup(backup, now.Add(later)) <= used {
-		t.Errorf("a backup at %d is restored below %d, which was used after it", backup, used)
-	}
-	if far := uint64(1) << 60; indexAboveBackup(far, now) <= far {
-		t.Error("a backup is restored below its own index")
-	}
-}
-
 // Raft.Restore waits until the first entry of the leader's term is committed (R8). A restore moves
 // the commit index past that entry, so restoring sooner would make the entry seem committed before
 // a majority has it.

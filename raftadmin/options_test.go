@@ -103,8 +103,8 @@ func TestVariables(t *testing.T) {
 		{"", "empty", "status @http", 2, "RAFTCTL_TOKEN_FILE: empty must contain one line"},
 		{"", "wrong", "status @http", 2, "the token was that of RAFTCTL_TOKEN_FILE"},
 
-		{"", "", "recover -newest -tls= n3", 0, "The recovery would now be refused"},
-		{cluster, "", "recover -newest n3", 0, "come from RAFTCTL_TLS"},
+		{"", "", "recover -newest -tls= n3", 2, "The recovery would now be refused"},
+		{cluster, "", "recover -newest n3", 2, "come from RAFTCTL_TLS"},
 	} {
 		t.Setenv(tlsVariable, tt.tls)
 		t.Setenv(tokenVariable, tt.token)
