@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -65,6 +66,27 @@ func TestRecoverBesideRunningServers(t *testing.T) {
 		}()
 	}
 	must(t, raftnode.Recover(configs[2], nil))
+}
+
+// A port that accepts connections and stays silent may be that of a paused member.
+func TestRecoverRefusesBesideASilentPort(t *testing.T) {
+	need.Slow(t)
+	addrs := child.FreeAddrs(t, 2)
+	var config raftnode.Config
+	var nodes []*raftnode.Node
+	for _, addr := range addrs {
+		config = raftnode.Config{Dir: t.TempDir(), Advertise: addr, Join: addrs, Insecure: true, Logger: slog.New(slog.DiscardHandler)}
+		nodes = append(nodes, open(t, config))
+	}
+	propose(t, nodes[1], "x")
+	stop(t, nodes[0])
+	stop(t, nodes[1])
+	paused, err := net.Listen("tcp", addrs[0])
+	must(t, err)
+	defer paused.Close()
+	expectRefusal(t, raftnode.Recover(config, nil))
+	must(t, paused.Close())
+	must(t, raftnode.Recover(config, nil))
 }
 
 // trio is a cluster of a, b and c in virtual time, in which c has stopped.

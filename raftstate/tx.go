@@ -11,9 +11,8 @@ import (
 // Apply directly can pass a Tx of its own, on which After and Cancel do nothing.
 type Tx struct {
 	// Index is the index of the command's log entry. It rises from command to command, also across
-	// the restore of a backup, so it can serve as an ID or a fencing token. It can go back in a
-	// recovery, which may lose committed entries, and in a new cluster that replaces one soon after
-	// two restores; see [raft.Raft.Restore].
+	// a restore or a recovery, so it can serve as an ID or a fencing token. It has the limits of the
+	// tokens of [raft.Raft.RunAsLeader].
 	Index uint64
 
 	// Time is the time at which the leader appended the entry, in UTC. It is the same on all
