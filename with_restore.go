@@ -152,6 +152,9 @@ func (call *restoreCall) isMakingProgress(now time.Time) bool {
 
 // writeRestore copies the user's snapshot into a new sink, and returns the sink still open.
 func (s *shared) writeRestore(call *restoreCall) (SnapshotSink, error) {
+	if err := sleepUnlessClosed(time.Until(call.dueAt), call.abandoned, s.stopping); err != nil {
+		return nil, err
+	}
 	sink, err := createSnapshot(s.snaps, call.lastEntry, call.config, s.trans)
 	if err != nil {
 		return nil, err
@@ -171,8 +174,6 @@ func (s *shared) writeRestore(call *restoreCall) (SnapshotSink, error) {
 		err = fmt.Errorf("failed to write snapshot: %w", err)
 	} else if n != call.meta.Size {
 		err = fmt.Errorf("failed to write snapshot, size didn't match (%d != %d)", n, call.meta.Size)
-	} else {
-		err = sleepUnlessClosed(time.Until(call.dueAt), call.abandoned, s.stopping)
 	}
 	if err != nil {
 		_ = sink.Cancel() // the first error is the one to report

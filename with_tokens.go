@@ -246,6 +246,10 @@ func (n *node) stopStoringRaise() { n.raise.storing, n.isRestoringUserSnapshot =
 func (n *node) finishRaise(e snapshotTakenEvent, config configEntry) {
 	n.stopStoringRaise()
 	n.logger.Info("the indexes continue above those from before the recovery", "from", n.log.last.index, "to", e.id.index)
+	if m := n.historyGuard.persistent; n.recoveryGuard.hasNoData() {
+		m.noDataSnapshot = e.id // R48
+		n.historyGuard.setPersistent(m)
+	}
 	n.continueLogFromSnapshot(e.id, e.snapshot, config)
 	if l := n.leadership; l != nil { // otherwise the next leader's state replaces the snapshot
 		l.spreadSnapshot()

@@ -137,6 +137,7 @@ func TestKeptStateIsReplacedAfterARestartWithAnOldSnapshot(t *testing.T) {
 				c.stopAll()
 				c.history.forget()
 				survivor.recoverWith(false, members(survivor))
+				survivor.keepIndexes()
 				survivor.start()
 				c.leader().apply("new")
 				former.keepState()
@@ -182,7 +183,7 @@ func (c *cluster) recoverWithoutTail(isCommitted bool, prepare func(survivor *no
 
 func TestLastServerWithAStateIsNotRemoved(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, former := c.recoverWithoutTail(false, func(*node) {})
+		survivor, former := c.recoverWithoutTail(false, (*node).keepIndexes)
 		survivor.restart()
 		survivor.fsm.persist.Hold() // the snapshot takes half a minute
 		former.start()
@@ -213,7 +214,7 @@ func TestReturningVoterHelpsALeaderWhoseSnapshotsFail(t *testing.T) {
 
 func TestRecoveryDoesNotAcceptAnAbandonedStateSilently(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, former := c.recoverWithoutTail(true, func(*node) {})
+		survivor, former := c.recoverWithoutTail(true, (*node).keepIndexes)
 		survivor.restart()
 		former.fsm.failing.Store(true)
 		former.start()

@@ -214,14 +214,17 @@ func TestStartPassesOverARaiseThatWasGivenUp(t *testing.T) {
 	}
 }
 
-type closableLog struct{ raft.LogStore }
+type closableLog struct{ *disk }
 
 func (closableLog) Close() error { return nil }
+
+// keepIndexes makes the log look like a file, so that a recovery takes no snapshot in memory.
+func (n *node) keepIndexes() { n.logs = closableLog{n.disk} }
 
 func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 	for name, prepare := range map[string]func(*node){
 		"discarded": func(n *node) { n.snaps = raft.NewDiscardSnapshotStore() },
-		"in memory": func(n *node) { n.snaps, n.logs = raft.NewInmemSnapshotStore(), closableLog{n.disk} },
+		"in memory": func(n *node) { n.snaps = raft.NewInmemSnapshotStore(); n.keepIndexes() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -238,6 +241,24 @@ func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An FSM that keeps its state needs no restore for the raise, nor at the next start.
+func TestRaiseLeavesAKeptStateAlone(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		n, used := c.recoverLaggard()
+		n.start()
+		c.must(c.leader().Barrier(0))
+		n.stop()
+		kept := n.fsm
+		n.keepState()
+		n.start()
+		c.leader().apply("b")
+		c.expectAbove(n.LastIndex(), used+1000)
+		if got := n.fsm.list(); !slices.Equal(got, []string{"a", "b"}) || kept.restored.Load()+n.fsm.restored.Load() > 0 {
+			t.Errorf("the state is %q, or was restored", got)
+		}
+	})
 }
 
 func TestRestoreWaitsForTheRaise(t *testing.T) {
