@@ -346,8 +346,8 @@ func (n *node) finishRestore(attempt *restoreAttempt) {
 	n.resumeAfterRestore(attempt, nil)
 }
 
-// spreadSnapshot schedules every peer to receive the snapshot that has replaced the leader's log, and
-// returns the no-op entry that it appends after it.
+// spreadSnapshot schedules every peer to receive the snapshot that has replaced the leader's log,
+// and returns the no-op entry that it appends after it.
 func (l *leadership) spreadSnapshot() *logFuture {
 	l.backlog.dropApplied(l.node.log.snapshotEnd.index)
 	for _, p := range l.members.peers {

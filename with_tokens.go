@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/progress"
 )
 
-// This file raises the indexes after a recovery without an FSM. The lost servers may have used later
-// indexes than the survivor has, and services hand indexes out as fencing tokens.
+// This file raises the indexes after a recovery without an FSM. The lost servers may have used
+// later indexes than the survivor has, and services hand indexes out as fencing tokens.
 //
 // Only a snapshot leads across skipped indexes. So the leader applies its whole log, and stores its
 // FSM's snapshot under the index that a restore would choose. From then on all is as after a
@@ -25,8 +25,9 @@ import (
 //	   └─────────────┴──────────────┴──► failed: the leader serves on the old indexes, and tries again
 //
 // The log itself shows that a raise is owed, because it has the recovery's entry after its base. No
-// crash can lose that, and any member that leads sees it. An ordinary snapshot would hide the entry,
-// so each snapshot of such a leader is an attempt. The first one precedes its commands and jobs.
+// crash can lose that, and any member that leads sees it. An ordinary snapshot would hide the
+// entry, so each snapshot of such a leader is an attempt. The first one precedes its commands and
+// jobs.
 //
 // A start goes on from a raised snapshot if it finds one. So while that is being stored, the node
 // takes no part, as under isRestoringUserSnapshot. If the node gives the snapshot up, it records it
@@ -171,8 +172,8 @@ func (n *node) skipRaise(err error) {
 	n.handleSnapshotTaken(snapshotTakenEvent{err: err})
 }
 
-// raiseSnapshot returns the entry under which the FSM's state at end is to be stored, and until when
-// the clock is behind that. Unless this is an attempt's snapshot, the entry is end itself.
+// raiseSnapshot returns the entry under which the FSM's state at end is to be stored, and until
+// when the clock is behind that. Unless this is an attempt's snapshot, the entry is end itself.
 func (n *node) raiseSnapshot(end entryID) (id entryID, dueAt time.Time) {
 	if !n.isReadyToRaise() || end != n.log.last {
 		return end, time.Time{}
@@ -185,8 +186,8 @@ func (n *node) raiseSnapshot(end entryID) (id entryID, dueAt time.Time) {
 	return id, dueAt
 }
 
-// checkRaised completes the result of a worker that has tried to store a raised snapshot. The log is
-// about to be deleted, so the store must really have it.
+// checkRaised completes the result of a worker that has tried to store a raised snapshot. The log
+// is about to be deleted, so the store must really have it.
 func (s *shared) checkRaised(e *snapshotTakenEvent, dueAt time.Time) {
 	listed, err := listWithRetries(s.snaps, s.stopping)
 	isListed := len(snapshotsEndingAt(listed, e.id)) > 0

@@ -27,6 +27,6 @@
 // The status page is at /raft/. Backups and other changes by raftctl need the token that is in the
 // server's environment variable LOCKS_ADMIN_TOKEN.
 //
-// The restore of a backup ends all later leases without telling their owners, and a recovery (raftctl
-// recover) may lose some. Tokens keep rising through both, while the clocks are right.
+// The restore of a backup ends all later leases without telling their owners, and a recovery
+// (raftctl recover) may lose some. Tokens keep rising through both, while the clocks are right.
 package main

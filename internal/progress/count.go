@@ -7,12 +7,12 @@ import "time"
 // above all that any cluster has used, provided that no restore gets ahead of the clock. One that
 // closely follows another therefore skips few indexes, and is known by its round index instead.
 const (
-	// RestoreGap is how far a restore's index is beyond the clock, and so how many indexes the first
-	// restore of a cluster skips at least.
+	// RestoreGap is how far a restore's index is beyond the clock, and so how many indexes the
+	// first restore of a cluster skips at least.
 	RestoreGap = 1 << 32
 
-	// RepeatedGap is how many indexes any restore skips at least, counted from the end of the log at
-	// its start.
+	// RepeatedGap is how many indexes any restore skips at least, counted from the end of the log
+	// at its start.
 	RepeatedGap = 1 << 20
 
 	// restoreUnit divides the index of every restore.
@@ -27,11 +27,11 @@ func LeastRestoreIndex(last uint64, now time.Time) uint64 {
 
 func clockIndex(now time.Time) uint64 { return uint64(max(now.UnixMicro(), 0)) + RestoreGap }
 
-// RestoreIndex returns the index for a snapshot that replaces all entries up to last. It must not be
-// used before dueAt, when the clock reaches it, which is in about a second at most.
+// RestoreIndex returns the index for a snapshot that replaces all entries up to last. It must not
+// be used before dueAt, when the clock reaches it, which is in about a second at most.
 //
-// If last is further ahead of the clock, waiting is of no use, and dueAt is now. Time then leaves no
-// room for the entries that are written during the restore, so the gap grows with that lead.
+// If last is further ahead of the clock, waiting is of no use, and dueAt is now. Time then leaves
+// no room for the entries that are written during the restore, so the gap grows with that lead.
 func RestoreIndex(last uint64, now time.Time) (index uint64, dueAt time.Time) {
 	clock := clockIndex(now)
 	lead := last - min(last, clock)

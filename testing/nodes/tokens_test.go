@@ -287,7 +287,8 @@ func TestRecoveryWithAnFSMKeepsItsIndexes(t *testing.T) {
 	})
 }
 
-// A follower that has missed a repeated restore lacks one snapshot, and its recovery overtakes that.
+// A follower that has missed a repeated restore lacks one snapshot, and its recovery overtakes
+// that.
 func TestRestoresWithoutAPauseStayBehindTheClock(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
