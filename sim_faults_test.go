@@ -533,8 +533,14 @@ func (s *sim) planEpisode() {
 	if i := int(s.seed % 7); i < len(episodes) {
 		s.episode = episodes[i]
 	}
-	if s.seed%21 == 1 { // a third of the seeds of replaceDisk
+	if s.seed%7 == 1 {
 		s.episode = func() {
+			if s.seed%21 != 1 {
+				s.replaceDisk()
+				s.settle()
+				s.removeExtraVoter()
+				s.settle()
+			}
 			for range 3 {
 				s.electAfterLostDisk()
 				s.settle()
@@ -894,12 +900,16 @@ func (s *sim) electAfterLostDisk() {
 	if s.rng.IntN(4) == 0 {
 		s.bootstrapWith(sv, s.viewOf(lead).config.config)
 	}
-	missed, copied := lead.node.raft.commit, s.rng.Uint64N(lead.node.raft.commit)
-	hasCopied := func() bool { return sv.node.disk.lastID().index > copied }
-	isRefilled := s.rng.IntN(2) == 0
-	if isRefilled {
+	missed, isRefilled := lead.node.raft.commit, s.rng.IntN(3) > 0
+	hasCopied := func() bool { return sv.node.disk.lastID().index > 1 }
+	refuses := s.refuses
+	if isRefilled { // The leader's last entries don't arrive.
+		s.refuses = func(to ServerID, cmd any) bool {
+			m, ok := cmd.(*AppendEntriesRequest)
+			return ok && to == sv.id && len(m.Entries) > 0 && m.PrevLogEntry < missed && lastIndexIn(m) >= missed || refuses(to, cmd)
+		}
 		s.start(sv)
-		s.runUntil(time.Second, hasCopied)
+		s.runUntil(time.Second/2, hasCopied)
 	}
 	switch s.rng.IntN(3) {
 	case 0: // a fast failover
@@ -919,6 +929,10 @@ func (s *sim) electAfterLostDisk() {
 		}
 		s.runFor(s.around(time.Second / 2))
 	}
+	s.refuses = refuses
+	if s.up(sv) && sv.node.raft.log.last.index < sv.node.raft.lostDiskGuard.heard.index {
+		s.count("voter that lacks a heard commit index")
+	}
 	s.separate()
 	s.isNoisy = s.rng.IntN(4) == 0
 	for _, other := range voters {
@@ -931,9 +945,6 @@ func (s *sim) electAfterLostDisk() {
 	isHeld := func(o *simServer) bool { return s.up(o) && o.node.raft.lostDiskGuard.heldBy != "" }
 	if s.runUntil(time.Second, func() bool { return slices.ContainsFunc(voters, isHeld) }) {
 		s.count("election held by a voter that is ahead")
-	}
-	if s.up(sv) && sv.node.raft.log.last.index < sv.node.raft.lostDiskGuard.heard.index && s.leader() == nil {
-		s.count("vote refused by a heard commit index")
 	}
 	s.runFor(s.around(2 * time.Second))
 	s.isNoisy = false
