@@ -1227,12 +1227,17 @@ func (u *snapshotRecord) has(meta *SnapshotMeta) bool {
 // that leader in time.
 type witness struct {
 	*sim
-	asked map[link]*question
+	asked map[ballot]*question
 }
 
-// question is what a candidate has asked one voter in its last campaign.
+// ballot is a candidate's link to a voter in one term.
+type ballot struct {
+	link
+	term uint64
+}
+
+// question is what a candidate has asked one voter in its last campaign for a term.
 type question struct {
-	term     uint64
 	life     int // of the candidate
 	began    time.Time
 	hasEnded bool
@@ -1247,12 +1252,12 @@ func (s *sim) watchElections() {
 	if s.check.judgeLoss != nil {
 		return
 	}
-	w, answered := &witness{s, map[link]*question{}}, s.answered
+	w, answered := &witness{s, map[ballot]*question{}}, s.answered
 	s.posted, s.check.judgeLoss = w.seeRequest, w.judge
 	s.answered = func(from, to ServerID, cmd, resp any) {
 		answered(from, to, cmd, resp)
-		q, n := w.asked[link{to, from}], s.nodes[from]
-		if term, _ := campaignOf(cmd); q != nil && q.term == term && n.raft != nil && n.raft.isVoter() {
+		term, _ := campaignOf(cmd)
+		if q, n := w.asked[ballot{link{to, from}, term}], s.nodes[from]; q != nil && n.raft != nil && n.raft.isVoter() {
 			q.pending = n.disk.copy()
 		}
 	}
@@ -1275,10 +1280,11 @@ func (w *witness) seeRequest(x *talk) {
 	if term == 0 {
 		return
 	}
-	n, q, reply := w.nodes[x.from], w.asked[link{x.from, x.to}], x.reply
-	if q == nil || q.term != term || q.life != n.life || isNew {
-		q = &question{term: term, life: n.life, began: n.clock()}
-		w.asked[link{x.from, x.to}] = q
+	b := ballot{link{x.from, x.to}, term}
+	n, q, reply := w.nodes[x.from], w.asked[b], x.reply
+	if q == nil || q.life != n.life || isNew {
+		q = &question{life: n.life, began: n.clock()}
+		w.asked[b] = q
 	}
 	x.reply = func(resp any, err error) {
 		if q.hasEnded, q.answer = true, nil; err == nil {
@@ -1291,10 +1297,10 @@ func (w *witness) seeRequest(x *talk) {
 func (w *witness) judge(leader *view) {
 	lost, n := w.firstLostWrite(leader), w.nodes[leader.id]
 	for _, sv := range w.servers {
-		switch q := w.asked[link{leader.id, sv.id}]; {
+		switch q := w.asked[ballot{link{leader.id, sv.id}, leader.term}]; {
 		case sv.id == leader.id || !leader.config.config.isVoter(sv.id):
 		case n.raft.addressBook.locate(Server{ID: sv.id, Address: leader.config.config.addressOf(sv.id)}).Address != sv.node.addr: // It has moved.
-		case q == nil || q.term != leader.term:
+		case q == nil:
 			breakf("%s was elected without %v, and has not asked %s", leader.id, lost, sv.id)
 		case q.answer != nil && q.answer.covers(lost):
 			breakf("%s was elected without %v, although %s has that entry and has answered", leader.id, lost, sv.id)
@@ -1306,11 +1312,13 @@ func (w *witness) judge(leader *view) {
 	panic(excusedLoss{})
 }
 
-// firstLostWrite returns the first committed command that a leader lacks, or else the last entry.
+// firstLostWrite returns the first committed command or restore that a leader lacks, or else the
+// last entry.
 func (w *witness) firstLostWrite(leader *view) (id entryID) {
-	for _, f := range w.check.committed[min(leader.snap.index, w.check.last()):] {
-		id = idOf(f.entry)
-		if term, _ := leader.log.term(id.index); term != id.term && f.entry.Type == LogCommand {
+	for index := min(leader.snap.index, w.check.last()); index <= w.check.last(); index++ {
+		id = entryID{index, w.check.termOf(index)}
+		isWrite := id.term > 0 && w.check.committed[index].entry.Type == LogCommand // a restore skips indexes
+		if term, _ := leader.log.term(index); term != id.term && isWrite {
 			break
 		}
 	}
