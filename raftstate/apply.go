@@ -112,10 +112,10 @@ func (a *entryApplier[S]) runCommand() (*outcome, *panicError) {
 	if panicErr := run.execute(command, a.entry.input); panicErr != nil {
 		return nil, panicErr
 	}
-	raise(&command.wasApplied)
 	if run.rejectedOutcome != nil {
 		return run.rejectedOutcome, nil
 	}
+	raise(&command.hasSucceeded)
 	a.replicated.State, a.replicated.Version = deepCopy(a.machine.stateCodec, run.state), run.tx.privateVersion
 	a.timerChanges = append(a.timerChanges, run.tx.timerChanges...)
 	var e encoder

@@ -38,7 +38,7 @@ func TestGateHoldsBackNoRenewal(t *testing.T) {
 		isHeld bool
 	}{
 		"a command beside a timer": {before: list(calling(lease)), call: calling(add{1}), isHeld: true},
-		"a rejection":              {before: list(calling(renew{})), call: calling(renew{}), isHeld: true},
+		"after a rejection":        {before: list(calling(renew{})), call: calling(renew{})},
 		"a timer":                  {before: list(calling(lease)), call: calling(lease)},
 		"a cancellation":           {before: list(calling(cancel{"x"})), call: calling(cancel{"lease"})},
 		"the first renewal, which the dry run rejects": {call: calling(renew{})},

@@ -56,13 +56,13 @@ type commandType struct {
 	applyMethod             reflect.Value // Apply, as a function of receiver, state and Tx.
 
 	// These say what this process has seen of the command; see mayRenewTimer.
-	wasApplied, usesTimers atomic.Bool
+	hasSucceeded, usesTimers atomic.Bool
 }
 
 // mayRenewTimer reports whether such a command may replace or cancel a timer, and so must not wait
 // at the node's gate, which the leader's timers pass. One dry run could not tell, because it may see
 // a state from before the timer.
-func (c *commandType) mayRenewTimer() bool { return c.usesTimers.Load() || !c.wasApplied.Load() }
+func (c *commandType) mayRenewTimer() bool { return c.usesTimers.Load() || !c.hasSucceeded.Load() }
 
 // raise sets a flag, and leaves its cache line alone if it is set already.
 func raise(flag *atomic.Bool) {
