@@ -886,8 +886,8 @@ type persistSink interface {
 
 	// endPersist is called after Persist, and ends the effect of beginPersist. If the sink has been
 	// closed and hasSucceeded is true, endPersist removes the mark, and the older snapshots that
-	// the store need not retain. If it has been closed and hasSucceeded is false, endPersist
-	// removes the new snapshot.
+	// the store need not retain. If hasSucceeded is false, endPersist removes the new snapshot,
+	// whether the sink is closed or has been reopened.
 	endPersist(hasSucceeded bool) error
 }
 
