@@ -3,7 +3,6 @@ package raft
 import (
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -99,15 +98,30 @@ func (n *node) endRaise() {
 
 // owesRaise reports whether this node leads on indexes that lost servers may have used.
 func (n *node) owesRaise() bool {
-	return n.raise.recoveredAt > n.log.snapshotEnd.index && !n.raise.isFutile && !n.losesSnapshotsBeforeLog()
+	return n.raise.recoveredAt > n.log.snapshotEnd.index && !n.raise.isFutile &&
+		!n.livesOnLog() && !n.losesSnapshotsBeforeLog()
 }
 
-// losesSnapshotsBeforeLog reports whether the snapshots are in memory, and the log is in a file or
-// a database. A restart then needs that log, which a raise would delete.
+// With either of these settings, a service has turned its snapshots off in practice.
+const (
+	offSnapshotThreshold = 1_000_000
+	offSnapshotInterval  = 30 * 24 * time.Hour
+)
+
+// livesOnLog reports whether the service has turned snapshots off, and all its data is in the log.
+// Its FSM's Snapshot may then be a stub, so a raise could erase the state.
+func (n *node) livesOnLog() bool {
+	conf := n.conf()
+	isOff := conf.SnapshotThreshold >= offSnapshotThreshold || conf.SnapshotInterval >= offSnapshotInterval
+	return isOff && n.log.hasCommands && n.historyGuard.persistent.hasNoDataAt(n.log.snapshotEnd)
+}
+
+// losesSnapshotsBeforeLog reports whether the snapshots are in memory, and the log may not be.
+// A restart then needs that log, which a raise would delete.
 func (s *shared) losesSnapshotsBeforeLog() bool {
-	_, isInMemory := s.snaps.(*InmemSnapshotStore)
-	isOpened := func(store any) bool { _, ok := store.(io.Closer); return ok }
-	return isInMemory && (isOpened(s.logs) || isOpened(s.stable))
+	_, areSnapshotsInMemory := s.snaps.(*InmemSnapshotStore)
+	_, isLogInMemory := s.logs.(*InmemStore)
+	return areSnapshotsInMemory && !isLogInMemory
 }
 
 func (r *indexRaise) holds() bool     { return !r.heldSince.IsZero() }

@@ -214,17 +214,16 @@ func TestStartPassesOverARaiseThatWasGivenUp(t *testing.T) {
 	}
 }
 
-type closableLog struct{ *disk }
+// lastingSnapshots hides that the snapshots are in memory, so that a recovery raises the indexes.
+type lastingSnapshots struct{ *raft.InmemSnapshotStore }
 
-func (closableLog) Close() error { return nil }
-
-// keepIndexes makes the log look like a file, so that a recovery takes no snapshot in memory.
-func (n *node) keepIndexes() { n.logs = closableLog{n.disk} }
+// keepIndexes shows a recovered server that its snapshots are in memory, so that it keeps its log.
+func (n *node) keepIndexes() { n.snaps = n.snaps.(lastingSnapshots).InmemSnapshotStore }
 
 func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 	for name, prepare := range map[string]func(*node){
 		"discarded": func(n *node) { n.snaps = raft.NewDiscardSnapshotStore() },
-		"in memory": func(n *node) { n.snaps = raft.NewInmemSnapshotStore(); n.keepIndexes() },
+		"in memory": func(n *node) { n.snaps = raft.NewInmemSnapshotStore() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -237,6 +236,47 @@ func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 				}
 				if got := n.fsm.list(); !slices.Equal(got, []string{"a", "b", "c"}) {
 					t.Errorf("the state is %q", got)
+				}
+			})
+		})
+	}
+}
+
+// With snapshots turned off, only an earlier one shows that the FSM's Snapshot is no stub.
+func TestRaiseKeepsTheLogOfAServiceWithoutSnapshots(t *testing.T) {
+	byThreshold := func(c *raft.Config) { c.SnapshotThreshold = 1e6 }
+	for name, tt := range map[string]struct {
+		turnOff                           func(*raft.Config)
+		hasCommand, hasSnapshot, isRaised bool
+	}{
+		"by threshold":    {turnOff: byThreshold, hasCommand: true},
+		"by interval":     {turnOff: func(c *raft.Config) { c.SnapshotInterval = 30 * 24 * time.Hour }, hasCommand: true},
+		"with a snapshot": {turnOff: byThreshold, hasCommand: true, hasSnapshot: true, isRaised: true},
+		"without data":    {turnOff: byThreshold, isRaised: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{size: 1, config: tt.turnOff}, func(t *testing.T, c *cluster) {
+				n := c.leader()
+				isRaisedByRecovery := func() bool {
+					last := n.LastIndex()
+					n.stop()
+					n.recoverWith(false, members(n))
+					n.start()
+					c.leader().apply("new")
+					return n.LastIndex() > last+1000
+				}
+				if tt.hasSnapshot {
+					n.apply("first")
+					c.must(n.Snapshot())
+				}
+				if tt.hasCommand {
+					n.apply("a")
+				}
+				if got := isRaisedByRecovery(); got != tt.isRaised {
+					t.Errorf("raised: %v, want %v", got, tt.isRaised)
+				}
+				if !tt.hasCommand && isRaisedByRecovery() {
+					t.Error("a snapshot without data has let the next recovery delete the log")
 				}
 			})
 		})
