@@ -297,6 +297,9 @@ func (n *node) publish() {
 	p := &n.published
 	s.leader = n.leaderInfo(p.latest.leader)
 	isNewLeader := s.leader != p.latest.leader
+	if isNewLeader && s.leader.ID != "" && !n.election.wasTransferred(s.term) {
+		n.interruptions.Add(1)
+	}
 	p.mu.Lock()
 	p.peers = n.leadership.appendStatus(p.peers[:0])
 	if p.cachedCopy.Load() != nil && !s.same(&p.latest) {

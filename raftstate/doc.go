@@ -2,9 +2,9 @@
 //
 // A service declares a type for its state and a type for each [Command], and passes them to [New].
 // [Machine.Open] starts a server. On any server, [Call] applies a command once, [Replica.Read]
-// returns the current state, and [Replica.Wait] waits for a change. A command is a transaction, and
-// can set a timer with [Tx.After]. The package does the encoding, locking, snapshots, digests and
-// retries. Package [github.com/hashicorp/raft/raftstate/statetest] tests a service.
+// returns the current state, and [Replica.Watch] follows its changes. A command is a transaction, and
+// can set a timer with [Tx.After] or [Tx.Lease]. The package does the encoding, locking, snapshots,
+// digests and retries. Package [github.com/hashicorp/raft/raftstate/statetest] tests a service.
 //
 // The state must fit in memory. For a state in a database, implement [raft.DurableFSM] instead.
 //
@@ -17,7 +17,8 @@
 //
 // Values are copied whenever they enter or leave the state, and a copy is exactly the value that a
 // snapshot would restore: times are in UTC, and empty slices are nil. Slices are copied at each
-// access, so keep anything that grows in a Map, whose copies cost nothing. Tags and methods for
+// access, so keep anything that grows in a Map, which is copied in constant time. But each copy that
+// is kept in the state is written whole into a snapshot, and loaded whole. Tags and methods for
 // package encoding/json have no effect on the stored form.
 //
 // # Determinism

@@ -6,13 +6,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/handoff"
 	"github.com/hashicorp/raft/raftstate/internal/btree"
 )
 
@@ -25,6 +25,7 @@ type fsm[S any] struct {
 	published atomic.Pointer[view[S]]
 	schedule  *schedule      // This server's deadlines for the replicated timers.
 	notifier  changeNotifier // The notifier wakes the callers of Replica.Wait.
+	changes   handoff.Signal // The signal wakes the feeds of Replica.Watch.
 
 	// afterRestore is called after each Restore, to start waiting for the snapshot's commit.
 	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
@@ -44,6 +45,7 @@ type fsm[S any] struct {
 type view[S any] struct {
 	Index, Version uint64
 	State          S
+	number         uint64 // The views of one fsm are numbered in their order.
 
 	// lastRestore tracks whether the snapshot of the last FSM.Restore is committed. It is nil if
 	// there was no restore before the view.
@@ -75,7 +77,7 @@ func (f *fsm[S]) freeze() image[S] {
 // publish replaces the replicated data, and shows its state to readers. The caller holds the lock.
 func (f *fsm[S]) publish(replicated *image[S], lastRestore *restoreStatus[S]) {
 	f.calls, f.keys, f.timers = replicated.Calls, replicated.Keys, replicated.Timers
-	f.published.Store(&view[S]{replicated.Index, replicated.Version, replicated.State, lastRestore})
+	f.published.Store(&view[S]{replicated.Index, replicated.Version, replicated.State, f.published.Load().number + 1, lastRestore})
 }
 
 // hasKey reports whether an idempotency key of CallOnce has a recorded outcome.
@@ -109,7 +111,7 @@ func (f *fsm[S]) Apply(l *raft.Log) any {
 		return raft.Halt(panicErr)
 	}
 	if result, ok := response.(*outcome); ok && result.Rejected && e.Timer != "" {
-		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", strings.TrimPrefix(e.Timer, userTimerPrefix),
+		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", userNameOf(e.Timer),
 			"command", e.command.name, "error", result.Reason.Text)
 	}
 	f.mu.Lock()
@@ -118,6 +120,7 @@ func (f *fsm[S]) Apply(l *raft.Log) any {
 	f.mu.Unlock()
 	f.schedule.applyChanges(l.Index, applier.timerChanges)
 	f.notifier.notify()
+	f.changes.Fire()
 	return response
 }
 
@@ -175,6 +178,7 @@ func (f *fsm[S]) Restore(r io.ReadCloser) error {
 	}
 	f.schedule.replaceAll(replicated.Timers)
 	f.notifier.notify()
+	f.changes.Fire()
 	return nil
 }
 

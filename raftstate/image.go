@@ -36,11 +36,19 @@ type keyRecord struct {
 	Outcome outcome
 }
 
-// These prefixes keep the timers of Tx.After apart from those that forget the keys of CallOnce.
+// These prefixes tell the kinds of timers apart: those of Tx.After and Tx.Lease, and those that
+// forget the keys of CallOnce.
 const (
 	userTimerPrefix = "after:"
+	leasePrefix     = "lease:"
 	keyExpiryPrefix = "once:"
 )
+
+// userNameOf returns a timer's name without its kind.
+func userNameOf(timer string) string {
+	_, name, _ := strings.Cut(timer, ":")
+	return name
+}
 
 // A timer is a command that is due after a delay.
 type timer struct {
@@ -114,7 +122,7 @@ func (m *Machine[S]) readSnapshot(r io.Reader) (replicated image[S], err error) 
 		return replicated, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", replicated.Version, m.newestVersion)
 	}
 	for name, t := range replicated.Timers.tree.All {
-		if !strings.HasPrefix(name, userTimerPrefix) && !strings.HasPrefix(name, keyExpiryPrefix) {
+		if !strings.HasPrefix(name, userTimerPrefix) && !strings.HasPrefix(name, leasePrefix) && !strings.HasPrefix(name, keyExpiryPrefix) {
 			return replicated, fmt.Errorf("the timer %.40q is of an unknown kind", name)
 		}
 		if err := m.decodeEntry(m.encodeTimerEntry(name, t), new(entry)); err != nil {

@@ -19,7 +19,7 @@ import (
 // also holds for a Map within a Map. Get, Set and Delete take logarithmic time. A large Map
 // may keep the values that its last few writes have replaced in memory, until further writes.
 //
-// Compare Maps by their contents. [reflect.DeepEqual] also compares their internal layout, which
+// Compare Maps with [Map.Equal] and [Map.Diff]. [reflect.DeepEqual] also compares their internal layout, which
 // is the same after the same writes, but differs between servers.
 type Map[K cmp.Ordered, V any] struct {
 	_          [0]func() // The operator == would compare addresses, so this field forbids it.
@@ -112,6 +112,7 @@ func withValueCopies[K, V any](c *codec, yield func(K, V) bool) func(K, *V) bool
 // pass and get back their encoder or decoder by value, since a pointer would move each to the heap.
 type anyMap interface {
 	Len() int
+	equals(anyMap) bool
 	keyAndValueTypes() (key, value reflect.Type)
 	encode(encoder, *codec) encoder
 	decode(decoder, *codec) decoder

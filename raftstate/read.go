@@ -27,6 +27,8 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 // Wait is like [Replica.Read], but blocks until done returns true for a state, and returns that
 // state. It calls done on the caller's goroutine, with the current state and then after changes.
 //
+// To follow the rows of a Map, use [Replica.Watch], which is quicker for many callers.
+//
 // Wait may skip states, so wait for a condition that lasts, such as a revision other than a known
 // one. The restore of a backup takes the state's revisions back, so a wait for a higher one can
 // miss writes. A counter then also repeats its values, so take revisions from [Tx].Index.
@@ -47,32 +49,49 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 		if state, err := r.awaitCommittedState(ctx, index); err != nil || done(state) {
 			return state, err
 		}
-		select {
-		case <-changed:
-		case <-refused:
-			refused = private.NextRefusal(r.Node.Raft)
-			index, err = r.Node.ReadIndex(ctx)
-		case <-ctx.Done():
-			return none, ctx.Err()
-		case <-r.Node.Done():
-			return none, raft.ErrRaftShutdown
-		}
+		err = r.awaitChange(ctx, changed, &refused)
 	}
 	return none, err
 }
 
+// awaitChange waits until changed is closed, or the node may have begun to refuse reads. It renews
+// *refused, the channel for the latter.
+func (r *Replica[S]) awaitChange(ctx context.Context, changed <-chan struct{}, refused *<-chan struct{}) (err error) {
+	select {
+	case <-changed:
+	case <-*refused:
+		*refused = private.NextRefusal(r.Node.Raft)
+		_, err = r.Node.ReadIndex(ctx)
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-r.Node.Done():
+		err = raft.ErrRaftShutdown
+	}
+	return err
+}
+
 // awaitCommittedState waits until the entry at index is applied, and returns a copy of the state.
-// It never returns a restored backup that is not committed yet.
 func (r *Replica[S]) awaitCommittedState(ctx context.Context, index uint64) (none S, err error) {
+	v, _, err := r.awaitCommittedView(ctx, index)
+	if err != nil {
+		return none, err
+	}
+	return deepCopy(r.fsm.machine.stateCodec, v.State), nil
+}
+
+// awaitCommittedView waits until the entry at index is applied, and returns the view and a log index
+// that it reflects. It never returns a restored backup that is not committed yet.
+func (r *Replica[S]) awaitCommittedView(ctx context.Context, index uint64) (_ *view[S], reached uint64, _ error) {
 	for {
 		restore := r.fsm.published.Load().lastRestore
 		if err := r.Node.WaitApplied(ctx, index); err != nil {
-			return none, err
+			return nil, 0, err
 		}
+		applied := r.Node.AppliedIndex() // A backup has the index of its own last command.
 		// WaitApplied blocks while a restore is uncommitted, but one can begin just after it has
 		// returned. Start over in that case.
 		if v := r.fsm.published.Load(); v.lastRestore == restore {
-			return deepCopy(r.fsm.machine.stateCodec, v.State), nil
+			return v, max(v.Index, applied), nil
 		}
 	}
 }

@@ -23,6 +23,7 @@ type Replica[S any] struct {
 
 	fsm         *fsm[S]
 	callTracker *callTracker
+	feeds       runningFeeds
 
 	hasWarnedOfKeep atomic.Bool
 }
@@ -79,7 +80,7 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 			"set raft.Config.Version to Machine.Version, for a group in raftgroups.Config.Tune", version, m.newestVersion)
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
-	r := &Replica[S]{Node: node, fsm: f, callTracker: newCallTracker()}
+	r := &Replica[S]{Node: node, fsm: f, callTracker: newCallTracker(), feeds: runningFeeds{byOffset: map[uintptr]*runningFeed{}}}
 	// A restored backup can be rolled back until it is committed, so Replica.Local waits for that.
 	r.watchRestoreCommits()
 	r.startTimers()

@@ -48,6 +48,7 @@ const (
 	versionWaitQueue                  // Due timers whose commands some server may be too old for.
 	panicRetryQueue                   // Due timers whose commands have panicked in a dry run.
 	keyExpiryQueue                    // Timers that delete the idempotency keys of CallOnce.
+	leaseQueue                        // The timers of Tx.Lease.
 	queueCount
 )
 
@@ -76,6 +77,9 @@ type scheduledTimer struct {
 	// usesWallClock is true if notBefore covers only a part of the delay, as in the example.
 	usesWallClock bool
 
+	isLease    bool
+	lostBefore time.Duration // For a lease, the time of earlier outages, which notBefore need not make up for.
+
 	queue     queueID
 	heapIndex int32 // The position in the queue, or notQueued.
 }
@@ -88,6 +92,9 @@ const notQueued = -1
 // received the log entry that set the timer, if that is known.
 func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival) *scheduledTimer {
 	delay := min(t.Delay, maxTimerDelay)
+	if strings.HasPrefix(name, leasePrefix) { // No wall clock has a say; timer_outages.go has the rest.
+		return &scheduledTimer{name: name, timer: t, notBefore: now + delay, isLease: true, queue: leaseQueue}
+	}
 	// A timer from a snapshot, or from the log's replay at a restart, may be old already. The
 	// server therefore measures at most alwaysMeasuredDelay (a minute), and trusts the wall clock
 	// for the rest.
@@ -130,6 +137,8 @@ func (st *scheduledTimer) computeDueAt(wallClockAtZero time.Time) {
 	// The timer was due already, and the leader has postponed it because its command cannot run
 	// yet. Its dueAt stays.
 	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
+	case st.queue == leaseQueue:
+		st.dueAt = st.notBefore
 	// A key that ends early lets a command run twice, and one that ends late only takes memory. So a
 	// key of unknown age is held for its whole time again, up to a limit that restarts cannot move.
 	case st.queue == keyExpiryQueue && deadline < st.delayEndsBy:

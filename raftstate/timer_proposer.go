@@ -46,6 +46,7 @@ type timerProposer[S any] struct {
 // are measured, and installs the handler that fires due timers.
 func (r *Replica[S]) startTimers() {
 	private.WatchAppends(r.Node.Raft, r.recordArrivals)
+	r.fsm.schedule.outages.start(func() private.Progress { return private.ProgressOf(r.Node.Raft) })
 	r.fsm.schedule.setDueHandler((&timerProposer[S]{Replica: r}).handleDueTimers)
 }
 
@@ -129,6 +130,7 @@ func (p *timerProposer[S]) fireOneBatch(ctx context.Context) (err error) {
 		timerProposer:        p,
 		isPanicLogged:        map[*commandType]bool{},
 		requireVersionCached: sync.OnceValue(func() error { return p.requireVersion(ctx) }),
+		verifyLeaderCached:   sync.OnceValue(func() error { return p.Node.VerifyLeader().Error() }),
 	}
 	b.setQuotas()
 	b.clockReading, _ = p.fsm.schedule.checkDue()
@@ -208,6 +210,9 @@ type timerBatch[S any] struct {
 	clockReading
 	// requireVersionCached checks once per batch that all servers support the state's version.
 	requireVersionCached func() error
+	// verifyLeaderCached checks once per batch that clients could still renew. A leader that was cut
+	// off may be elected again, and would then commit the ends of leases that it has proposed.
+	verifyLeaderCached func() error
 
 	dataAtStart      image[S]    // The replicated data at the start of the batch.
 	dataAfterDryRuns image[S]    // The same data after the dry runs of the proposed timers.
@@ -272,14 +277,23 @@ func (b *timerBatch[S]) proposeKeyExpiries() {
 	}
 }
 
-// proposeUserTimers proposes the entries of the due timers of Tx.After, until their queues have
-// used up their quotas. A timer is postponed if its command panics in a dry run, or needs a version
+// proposeUserTimers proposes the entries of the due timers of Tx.After and Tx.Lease, until their
+// queues have used up their quotas. A timer is postponed if its command panics in a dry run, or needs a version
 // that some server may lack.
 func (b *timerBatch[S]) proposeUserTimers() error {
 	includesQueue := func(queue queueID) bool {
 		return queue != keyExpiryQueue && *b.quota(queue) > 0
 	}
 	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
+		if scheduled.isLease {
+			if err := b.verifyLeaderCached(); err != nil {
+				return err
+			}
+			if b.fsm.schedule.outages.postpone(scheduled) {
+				scheduled.queue = leaseQueue
+				continue
+			}
+		}
 		data := b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer)
 		// Decoding cannot fail: Tx.After has encoded the command, or Restore has checked it.
 		applier := &entryApplier[S]{machine: b.fsm.machine}

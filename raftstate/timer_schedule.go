@@ -24,6 +24,8 @@ type schedule struct {
 	// from the arrival of the entry that sets the timer.
 	arrivals arrivalTimes
 
+	outages outages // The times in which no client could renew a lease.
+
 	mu sync.Mutex
 
 	// queues has one heap for each kind of timer. A timer that is not ready holds up the rest of
@@ -33,6 +35,8 @@ type schedule struct {
 	// numUsingWallClock counts the timers whose whole delay this server cannot measure. While there
 	// are any, the schedule regularly checks whether the wall clock was set forward.
 	numUsingWallClock int
+
+	numLeases int
 
 	// numSet counts, for each queue, the timers that entries have set since takeNumSet.
 	numSet [queueCount]int
@@ -55,7 +59,8 @@ const (
 
 // newSchedule returns an empty schedule of timers, whose monotonic times count from now.
 func newSchedule() *schedule {
-	return &schedule{monotonicZero: time.Now(), wallClock: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*scheduledTimer{}}
+	now := time.Now()
+	return &schedule{monotonicZero: now, outages: outages{monotonicZero: now}, wallClock: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*scheduledTimer{}}
 }
 
 // setDueHandler sets the function that is called when a timer may be due. A nil handler stops those
@@ -77,7 +82,7 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 	arrived := s.arrivals.arrivalOf(index)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clocks := s.readClocks()
+	clocks, hadLeases := s.readClocks(), s.numLeases > 0
 	for _, c := range changes {
 		if old := s.byName[c.name]; old != nil {
 			s.remove(old)
@@ -87,6 +92,9 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 			s.add(added)
 			s.numSet[added.queue]++
 		}
+	}
+	if hadLeases && s.numLeases == 0 {
+		s.outages.stopLooking()
 	}
 	s.resetWakeup(clocks)
 }
@@ -107,7 +115,8 @@ func (s *schedule) replaceAll(timers Map[string, timer]) {
 	defer s.mu.Unlock()
 	s.queues = [queueCount]timerHeap{}
 	s.byName = make(map[string]*scheduledTimer, timers.Len())
-	s.numUsingWallClock = 0
+	s.numUsingWallClock, s.numLeases = 0, 0
+	s.outages.stopLooking()
 	now := s.readClocks().now
 	for name, t := range timers.tree.All {
 		s.add(newScheduledTimer(name, t, now, arrival{}))
@@ -121,6 +130,10 @@ func (s *schedule) add(added *scheduledTimer) {
 	// While any timer uses the wall clock, the schedule checks that clock regularly.
 	if added.usesWallClock {
 		s.numUsingWallClock++
+	}
+	if added.isLease {
+		s.numLeases++
+		added.lostBefore = s.outages.addLease(added.timer.Delay)
 	}
 	s.enqueue(added)
 }
@@ -136,6 +149,9 @@ func (s *schedule) remove(old *scheduledTimer) {
 	delete(s.byName, old.name)
 	if old.usesWallClock {
 		s.numUsingWallClock--
+	}
+	if old.isLease {
+		s.numLeases--
 	}
 	// A timer is in no queue while the leader fires it.
 	if old.heapIndex != notQueued {

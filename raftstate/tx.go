@@ -8,7 +8,7 @@ import (
 )
 
 // A Tx is all that a command knows of the world. It is valid until Apply returns. A test that calls
-// Apply directly can pass a Tx of its own, on which After and Cancel do nothing.
+// Apply directly can pass a Tx of its own, on which After, Lease and Cancel do nothing.
 type Tx struct {
 	// Index is the index of the command's log entry. It rises from command to command, also across
 	// the restore of a backup, so it can serve as an ID or a fencing token. It can go back in a
@@ -38,8 +38,9 @@ type Tx struct {
 const maxTimerSize = 64 << 10
 
 // After sets the timer with the given name, which applies the command once, after the delay d. It
-// replaces any pending timer of that name. Timers are part of the replicated state: they outlast
-// restarts and changes of the leader, and fire late while there is no leader.
+// replaces any pending timer or lease of that name. Timers are part of the replicated state: they
+// outlast restarts and changes of the leader, and fire late while there is no leader. For something
+// that a client keeps alive, use [Tx.Lease].
 //
 // The leader fires the timer. The time depends on how that server has learned of the timer:
 //
@@ -72,6 +73,30 @@ const maxTimerSize = 64 << 10
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
 func (tx *Tx) After(name string, d time.Duration, command any) {
+	tx.setTimer(userTimerPrefix, leasePrefix, name, d, command)
+}
+
+// Lease is like [Tx.After], for something that a client keeps alive by renewing it, such as a session.
+// A renewal is another call with the same name. The command is applied once d has passed since the
+// last one, and never earlier, whatever any wall clock shows.
+//
+// Time in which no client could renew does not end a lease. After an election, a lost quorum, a
+// full disk or a restart of the cluster, each lease has its whole d again. So it has after a pause of
+// the leader's process, or over a second in which entries stay unapplied, if that lasts for an
+// eighth of d. A shorter one adds only its own length, so that hiccups keep no lease for ever.
+// Servers look for all this sixteen times during d, and at least every 250 ms, so a lease may end
+// that much later.
+//
+// A transfer of the leadership adds no time, but a server that has loaded the lease from its log or
+// a snapshot counts d from then.
+//
+// A service that is released must take Lease up in a new version, which bars its older binaries.
+func (tx *Tx) Lease(name string, d time.Duration, command any) {
+	tx.setTimer(leasePrefix, userTimerPrefix, name, d, command)
+}
+
+// setTimer sets a timer of one kind, and cancels that of the other kind with the same name.
+func (tx *Tx) setTimer(prefix, otherPrefix, name string, d time.Duration, command any) {
 	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog == nil {
 		return
@@ -88,14 +113,14 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 		tx.timerErr = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
 		return
 	}
-	tx.timerChanges = append(tx.timerChanges, timerChange{userTimerPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
+	tx.timerChanges = append(tx.timerChanges, timerChange{name: otherPrefix + name}, timerChange{prefix + name, newTimer(tx.Index, tx.Time, d, body)})
 }
 
-// Cancel stops the timer with the given name, if that timer is pending.
+// Cancel stops the timer or lease with the given name, if that is pending.
 func (tx *Tx) Cancel(name string) {
 	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog != nil {
-		tx.timerChanges = append(tx.timerChanges, timerChange{name: userTimerPrefix + name})
+		tx.timerChanges = append(tx.timerChanges, timerChange{name: userTimerPrefix + name}, timerChange{name: leasePrefix + name})
 	}
 }
 

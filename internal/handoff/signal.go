@@ -17,7 +17,7 @@ func (s *Signal) Next() <-chan struct{} {
 
 // Fire wakes the waiting goroutines.
 func (s *Signal) Fire() {
-	if c := s.next.Swap(nil); c != nil {
+	if c := s.next.Load(); c != nil && s.next.CompareAndSwap(c, nil) {
 		close(*c)
 	}
 }

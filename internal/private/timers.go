@@ -11,4 +11,18 @@ var (
 	// AwaitStep returns once a *raft.Raft has ended its current step. An entry gets the time at
 	// which its step began, so a later proposal gets no time before the call.
 	AwaitStep func(node any)
+
+	// ProgressOf returns the Progress of a *raft.Raft.
+	ProgressOf func(node any) Progress
 )
+
+// Progress shows whether a node takes commands.
+type Progress struct {
+	Applied, Last uint64 // the indexes of the FSM and of the log
+
+	// Interruptions rises with each new leader, unless by a transfer, and when a command is refused
+	// for lack of space.
+	Interruptions uint64
+
+	HasStopped bool
+}
