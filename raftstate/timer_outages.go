@@ -148,8 +148,10 @@ func (o *outages) postpone(lease *scheduledTimer) bool {
 	defer o.mu.Unlock()
 	o.look()
 	now, delay := o.lookedAt, min(lease.timer.Delay, maxTimerDelay)
-	lease.notBefore, lease.lostBefore = lease.notBefore+o.lost-lease.lostBefore, o.lost
-	lease.notBefore = max(lease.notBefore, o.endedAt[bits.Len64(uint64(delay/partForWholeTime))]+delay)
+	// An outage may have begun before the renewal, and never gives more than the whole time.
+	withLostTime := min(lease.notBefore+o.lost-lease.lostBefore, o.endedAt[0]+delay)
+	lease.notBefore = max(lease.notBefore, withLostTime, o.endedAt[bits.Len64(uint64(delay/partForWholeTime))]+delay)
+	lease.lostBefore = o.lost
 	if o.resumeAt > 0 || now-o.movedAt > o.interval {
 		lease.notBefore = max(lease.notBefore, now+o.interval)
 	}

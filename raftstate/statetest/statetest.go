@@ -21,7 +21,7 @@ import (
 //
 // The function next returns a command, such as Add{}, for a recent state. It must draw its random
 // numbers from rng. It is also the place to check the state's invariants, with t.Errorf. Timers
-// fire in random order, whatever their delays.
+// and leases end in random order, whatever their delays.
 //
 // Check fails t if
 //

@@ -107,6 +107,10 @@ func TestMistakes(t *testing.T) {
 			tx.After("t", time.Second, command[counter]{})
 			return usual(n, isOdd, tx)
 		}, "other timers"},
+		"a new lease": {same, func(n *int64, isOdd bool, tx *raftstate.Tx) error {
+			tx.Lease("t", time.Second, command[counter]{})
+			return usual(n, isOdd, tx)
+		}, "other timers"},
 		"a wider command":    {serviceOf[counter](list{"add": wider{}}), usual, `the fields of the command "add" have changed`},
 		"a removed command":  {serviceOf[counter](list{"other": other{}}), usual, `"add" was removed`},
 		"a moved command":    {serviceOf[counter](nil, released), usual, `"add" has moved`},
