@@ -133,6 +133,7 @@ func (n *node) recurringRefusal() error {
 // snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. The
 // reasons are, in this order:
 //
+//   - The leader has failed to raise its indexes after a recovery.
 //   - A snapshot has been running for longer than snapshotWarnAfter.
 //   - Snapshots have failed repeatedly. If no snapshot is due, nothing tries again and could clear
 //     the failure, so it expires. snapshotWarnAfter serves as that time limit too.
@@ -140,6 +141,8 @@ func (n *node) recurringRefusal() error {
 func (n *node) snapshotFailure() error {
 	// Repeated returns the latest failure only if it followed another without a success in between.
 	switch at, err := n.telemetry.failedSnapshots.Repeated(); {
+	case n.owesRaise() && n.raise.err != nil:
+		return n.raise.err
 	case n.snapshotSchedule.hangs():
 		return errSnapshotHangs
 	case err == nil, errors.Is(err, errStateMayBeUncommitted), errors.Is(err, errBrokenFSM):
@@ -698,8 +701,9 @@ type distruster interface {
 }
 
 // CheckPeerTrust returns an error if this server and the given one rejected each other's
-// certificates on the latest new connection. It never waits, and tries another connection in the
-// background if the result is older than 30 seconds. Without TLS it returns nil.
+// certificates on the latest new connection, or if this one requires TLS and the other has none. It
+// never waits, and tries another connection in the background if the result is older than 30
+// seconds. Without TLS it returns nil.
 func (n *NetworkTransport) CheckPeerTrust(id ServerID, addr ServerAddress) error {
 	return n.core.Probes().Distrust(string(id), string(addr))
 }
@@ -759,7 +763,9 @@ func (s *shared) distrusted(status *Status) (peers []Problem, isMajority bool) {
 		}
 		if err != nil {
 			reason := fmt.Sprintf("%s and %s %s%v", s.localID, m.ID, phrase.HandshakeFailed, err)
-			if phrase.IsOtherSecret(reason) {
+			if errors.Is(err, attest.ErrPlainPeer) {
+				reason = fmt.Sprintf("%s and %s can't connect: %[2]s %s", s.localID, m.ID, phrase.RunsPlain)
+			} else if phrase.IsOtherSecret(reason) {
 				reason = fmt.Sprintf("%s and %s %s", s.localID, m.ID, phrase.NoCommonSecret)
 			}
 			peers = append(peers, Problem{Server: m.ID, Condition: health.CertificateRefused.String(), Error: reason})
