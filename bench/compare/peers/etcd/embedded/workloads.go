@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/bench/compare/load"
+)
+
+// A cluster is a running system. It must be closed even if its start has failed.
+type cluster interface {
+	put(key, value string) error
+	putBatch(keys []string, value string) error
+	watches(until context.Context) watchFunc
+	close() error
+}
+
+// A watchFunc follows the keys from first to last until it fails or its context is done. It calls
+// ready once, and then got with the stamp of each change.
+type watchFunc func(first, last string, ready func(), got func(stamp time.Duration)) error
+
+func awaitLeader[M any](members []M, leads func(M) bool) (none M, err error) {
+	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(10 * time.Millisecond) {
+		if i := slices.IndexFunc(members, leads); i >= 0 {
+			return members[i], nil
+		}
+	}
+	return none, errors.New("no leader within a minute")
+}
+
+type workload struct {
+	name           string
+	oursOnly, once bool
+	run            func(cluster) ([]figure, error)
+}
+
+func (o options) workloads() []workload {
+	all := []workload{{name: "put/c1024", run: func(c cluster) ([]figure, error) {
+		rate, err := o.putOddRows(c, 1024)
+		return []figure{{name: "writes a second", value: rate}}, err
+	}}}
+	for _, callers := range []int{1, 64} {
+		all = append(all, workload{name: fmt.Sprint("idle/c", callers), oursOnly: true,
+			run: func(c cluster) ([]figure, error) { return o.idle(c, callers) }})
+	}
+	for _, kind := range []string{"keys", "prefix"} {
+		for _, n := range []int{1, o.many / 10, o.many} {
+			all = append(all, workload{name: fmt.Sprintf("watch/%s/w%d", kind, n),
+				run: func(c cluster) ([]figure, error) { return o.watch(c, n, kind == "prefix") }})
+		}
+	}
+	return append(all, workload{name: "sessions", oursOnly: true, once: true, run: o.sessions})
+}
+
+var (
+	ctx   = context.Background()
+	epoch = time.Now()
+)
+
+func key(row int) string { return fmt.Sprintf("%08d", row) }
+
+// evenKeys spreads n different keys over the even rows.
+func (o options) evenKeys(n int) func(int) string {
+	return func(i int) string { return key(i * o.rows / n &^ 1) }
+}
+
+// value returns 113 bytes that start with a stamp, which is usually the time since epoch.
+func value(stamp time.Duration) string {
+	var v [113]byte
+	binary.BigEndian.PutUint64(v[:], uint64(stamp))
+	return string(v[:])
+}
+
+func stampOf[T string | []byte](value T) time.Duration {
+	return time.Duration(binary.BigEndian.Uint64([]byte(value[:8])))
+}
+
+const batch = 1000 // A large transaction has this many keys.
+
+func putAll(c cluster, n int, key func(int) string, value string) (err error) {
+	for i := 0; i < n && err == nil; {
+		var keys []string
+		for ; i < n && len(keys) < batch; i++ {
+			keys = append(keys, key(i))
+		}
+		err = c.putBatch(keys, value)
+	}
+	return err
+}
+
+// write returns the rate at which the callers put new values under the keys from next.
+func (o options) write(c cluster, callers int, next func() string) (float64, error) {
+	m, err := load.Calls(load.Options{Clients: callers, Time: o.time, CPUProfile: o.cpuProfile},
+		func() error { return c.put(next(), value(time.Since(epoch))) })
+	return m["rate"], err
+}
+
+func (o options) putOddRows(c cluster, callers int) (float64, error) {
+	return o.write(c, callers, func() string { return key(rand.IntN(o.rows-1) | 1) })
+}
+
+// idle measures writes without and with watchers, whose keys lie between the written ones.
+func (o options) idle(c cluster, callers int) ([]figure, error) {
+	without, err := o.putOddRows(c, callers)
+	if err != nil {
+		return nil, err
+	}
+	a := startAudience(c, o.many, 1, o.evenKeys(o.many), o.evenKeys(o.many))
+	with, err := o.putOddRows(c, callers)
+	return []figure{
+		{name: "writes a second without watchers", value: without},
+		{name: fmt.Sprintf("writes a second with %d watchers", o.many), value: with},
+		{name: "cost of a write with watchers, as a multiple", value: without / with},
+		a.stop(),
+	}, err
+}
+
+// watch measures n watchers, of a key each or all of one prefix of 1,000 keys. The writers take the
+// keys in turn. The rate counts what arrives while they write, and the latency also what arrives up
+// to twice o.time later. A watcher that has not caught up by then is behind.
+func (o options) watch(c cluster, n int, shared bool) ([]figure, error) {
+	// Watcher i follows the range i%ranges.
+	ranges, keys, written, first, last := n, n, o.evenKeys(n), o.evenKeys(n), o.evenKeys(n)
+	if shared {
+		ranges, keys, written = 1, 1000, key
+		first, last = func(int) string { return key(0) }, func(int) string { return key(keys - 1) }
+	}
+	a := startAudience(c, n, max(1, n/ranges/100), first, last)
+	var writes atomic.Int64
+	began := sync.OnceValue(time.Now)
+	rate, err := o.write(c, o.writers, func() string { began(); return written(int(writes.Add(1)-1) % keys) })
+	var delivered int64
+	for i := range a.watchers {
+		delivered += a.watchers[i].got.Load()
+	}
+	elapsed := time.Since(began())
+	if err == nil {
+		err = putAll(c, ranges, last, value(-time.Since(epoch)))
+	}
+	select {
+	case <-a.caughtUp:
+	case <-time.After(2 * o.time):
+	}
+	ended := a.stop()
+
+	var latencies []float64
+	var due, merged, missing, behind float64
+	for i := range a.watchers {
+		w, own := &a.watchers[i], float64((int(writes.Load())+ranges-1-i%ranges)/ranges)
+		latencies, due = append(latencies, w.latencies...), due+own
+		if lack := own - float64(w.got.Load()); w.caughtUp {
+			merged += lack
+		} else {
+			missing, behind = missing+lack, behind+1
+		}
+	}
+	return []figure{
+		{name: "changes delivered a second", value: float64(delivered) / elapsed.Seconds()},
+		{name: "99th percentile of those delivered, ms", value: quantile(latencies, 0.99)},
+		{name: "writes a second", value: rate},
+		{name: "changes merged away, %", value: 100 * merged / due},
+		{name: "**watchers left behind**", value: behind, fault: true},
+		{name: "**changes that those lack, %**", value: 100 * missing / due, fault: true},
+		ended,
+	}, err
+}
