@@ -1,6 +1,5 @@
-// Locks is a lock service on package raftstate. A lock is a lease, which expires unless its owner
-// renews it. Each lease has a fencing token that is higher than all earlier ones, so a resource can
-// refuse a former owner.
+// Locks is a coordination service on package raftstate. It has sessions, locks that wait their turn,
+// keys that vanish with their session, and watches.
 //
 // Start one server:
 //
@@ -11,24 +10,58 @@
 //
 //	go run ./examples/locks -dir a -http 127.0.0.1:8001 -raft 127.0.0.1:7001 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 //
-// Any server takes any request. Use the token that the first command prints:
+// Any server takes any request. After the status 503 the outcome is unknown. A request with the
+// header Idempotency-Key can then be repeated safely for five minutes, on any server. Names and
+// values are UTF-8 text of up to 64 KiB.
 //
-//	curl -X POST '127.0.0.1:8001/locks/door?owner=ann&ttl=60s'   # acquires: {"Owner":"ann","Token":3}
+// # Sessions
+//
+// A session ends unless its owner renews it, and requests for it then get the status 404. The owner
+// may rely on it for the ttl from the moment at which it sent its last successful renewal. An outage
+// of the service ends no session. Use the ID that the first command prints:
+//
+//	curl -X POST '127.0.0.1:8001/sessions?owner=ann&ttl=60s'   # opens: {"ID":4}
+//	curl -X PUT '127.0.0.1:8001/sessions/4'                    # renews
+//	curl -X DELETE '127.0.0.1:8001/sessions/4'                 # ends it, with its locks and keys
+//
+// # Locks
+//
+// Sessions get a lock in the order in which they have asked for it. Each holder gets a higher fencing
+// token than the one before, so a resource can refuse a former holder. A session keeps its place if
+// its request breaks off, so repeat the request, or give the place up:
+//
+//	curl -X POST '127.0.0.1:8001/locks/door?session=4'     # waits: {"Owner":"ann","Token":5,"Session":4}
+//	curl -X DELETE '127.0.0.1:8001/locks/door?session=4'   # releases, or gives up the place
+//
+// A client without a session can take a free lock, which then has a lease of its own. Each renewal
+// lasts for the longest ttl that the holder has asked for:
+//
+//	curl -X POST '127.0.0.1:8001/locks/door?owner=ann&ttl=60s'   # acquires: {"Owner":"ann","Token":7}
 //	curl -X POST '127.0.0.1:8001/locks/door?owner=bob&ttl=60s'   # 409: the lock is held by ann
 //	curl '127.0.0.1:8001/locks/door'                             # reads
-//	curl '127.0.0.1:8001/locks/door?while=3' &                   # blocks until that lease ends
-//	curl -X PUT '127.0.0.1:8001/locks/door?token=3&ttl=60s'      # renews
-//	curl -X DELETE '127.0.0.1:8001/locks/door?token=3'           # releases
+//	curl '127.0.0.1:8001/locks/door?while=7' &                   # blocks until that lease ends
+//	curl -X PUT '127.0.0.1:8001/locks/door?token=7&ttl=60s'      # renews
+//	curl -X DELETE '127.0.0.1:8001/locks/door?token=7'           # releases
 //
-// An owner may rely on its lease for the ttl from the moment at which it sent its request. After
-// the status 503 the outcome is unknown. A request with the header Idempotency-Key can then be
-// repeated safely for five minutes, on any server.
+// # Keys and watches
+//
+//	curl -N '127.0.0.1:8001/watch/keys/web/' &                       # follows a prefix; also /watch/locks/
+//	curl -X PUT -d 10.0.0.7 '127.0.0.1:8001/keys/web/a?session=4'    # without a session, the key stays
+//	curl '127.0.0.1:8001/keys/web/a'                                 # {"Value":"10.0.0.7","Session":4}
+//	curl -X DELETE '127.0.0.1:8001/keys/web/a'
+//
+// A watch prints a line of JSON with the present rows, and then lines with their changes, such as
+// {"Index":12,"Changes":{"web/a":null}} for a deletion. An empty line every five seconds shows that
+// the server reaches a majority. If it does not, the watch ends within ten seconds with a line that
+// has an Error. Then, or if the lines stop, start over on another server.
+//
+// # Operation
 //
 // The status page is at /raft/. Backups and other changes by raftctl need the token that is in the
-// server's environment variable LOCKS_ADMIN_TOKEN.
+// server's environment variable LOCKS_ADMIN_TOKEN. The restore of a backup ends all later sessions
+// and leases without telling their owners.
 //
-// The restore of a backup ends all later leases without telling their owners, but tokens keep
-// rising in that cluster. They can go back in a new cluster that replaces it within 72 minutes of
-// two restores; restore twice there too. A recovery (raftctl recover) may lose committed entries,
-// and can also make tokens go back.
+// Version 0 of this service had only locks without sessions. Once all servers are up and have
+// version 1, they switch to it, which rules out a rollback. Until then requests for sessions, and
+// writes of keys, get the status 503.
 package main

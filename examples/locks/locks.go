@@ -1,35 +1,90 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft/raftstate"
 )
 
-// Released commands are frozen. docs/guides/raftstate-upgrades.md shows how to change such a
-// service.
-var machine = raftstate.New[State]("locks",
-	raftstate.Commands{"acquire": Acquire{}, "renew": Renew{}, "release": Release{}},
-)
-
-// State is the replicated state.
-type State struct {
-	Leases raftstate.Map[string, Lease] // The held locks, by name.
+// Enqueue gives a session the last place in the queue of a lock, unless it has a claim already.
+type Enqueue struct {
+	Lock    string
+	Session uint64
 }
 
-// A Lease is a held lock. The zero Lease stands for a free lock.
-type Lease struct {
-	Owner string
-	Token uint64
+func (c Enqueue) Apply(s *State, tx *raftstate.Tx) (none, error) {
+	session, ok := s.Sessions.Get(c.Session)
+	if !ok {
+		return none{}, errNoSession
+	}
+	if _, ok := session.Claims.Get(c.Lock); ok {
+		return none{}, nil
+	}
+	session.Claims.Set(c.Lock, Claim{Place: tx.Index})
+	s.Sessions.Set(c.Session, session)
+	s.editQueue(c.Lock, func(queue *Queue) { queue.Set(tx.Index, c.Session) })
+	if _, isHeld := s.Leases.Get(c.Lock); !isHeld {
+		s.passOn(tx, c.Lock)
+	}
+	return none{}, nil
 }
 
-var (
-	errHeld     = raftstate.NewRejection("held", "the lock is held")
-	errNotYours = raftstate.NewRejection("not-yours", "the token does not hold the lock")
-)
+// Leave releases a session's lock, or gives up its place in the queue.
+type Leave struct {
+	Lock    string
+	Session uint64
+}
 
-// Acquire takes a free lock for the time TTL.
+func (c Leave) Apply(s *State, tx *raftstate.Tx) (none, error) {
+	session, ok := s.Sessions.Get(c.Session)
+	if !ok {
+		return none{}, errNoSession
+	}
+	claim, ok := session.Claims.Get(c.Lock)
+	if !ok {
+		return none{}, errNoClaim
+	}
+	s.dropClaim(tx, c.Session, c.Lock, claim)
+	return none{}, nil
+}
+
+func (s *State) dropClaim(tx *raftstate.Tx, id uint64, lock string, claim Claim) {
+	if claim.Token != 0 {
+		s.passOn(tx, lock)
+		return
+	}
+	s.editSession(id, func(session *Session) { session.Claims.Delete(lock) })
+	s.editQueue(lock, func(queue *Queue) { queue.Delete(claim.Place) })
+}
+
+// passOn takes a lock from its holder, if any, and gives it to the first session in its queue.
+func (s *State) passOn(tx *raftstate.Tx, lock string) {
+	former, _ := s.Leases.Get(lock)
+	s.editSession(former.Session, func(session *Session) { session.Claims.Delete(lock) })
+	s.Leases.Delete(lock)
+	queue, _ := s.Queues.Get(lock)
+	for place, id := range queue.All() {
+		s.editQueue(lock, func(queue *Queue) { queue.Delete(place) })
+		s.editSession(id, func(session *Session) {
+			session.Claims.Set(lock, Claim{place, tx.Index})
+			s.Leases.Set(lock, Lease{Owner: session.Owner, Token: tx.Index, Session: id})
+		})
+		break
+	}
+}
+
+func (s *State) editQueue(lock string, edit func(*Queue)) {
+	queue, _ := s.Queues.Get(lock)
+	if edit(&queue); queue.Len() > 0 {
+		s.Queues.Set(lock, queue)
+	} else {
+		s.Queues.Delete(lock)
+	}
+}
+
+// Acquire takes a free lock for the time TTL, without a session.
 type Acquire struct {
 	Lock, Owner string
 	TTL         time.Duration
@@ -39,13 +94,10 @@ func (c Acquire) Apply(s *State, tx *raftstate.Tx) (Lease, error) {
 	if lease, isHeld := s.Leases.Get(c.Lock); isHeld {
 		return Lease{}, fmt.Errorf("%w by %s", errHeld, lease.Owner)
 	}
-	lease := Lease{Owner: c.Owner, Token: tx.Index}
-	s.Leases.Set(c.Lock, lease)
-	tx.After(c.Lock, c.TTL, Release{c.Lock, lease.Token})
-	return lease, nil
+	return s.hold(tx, c.Lock, Lease{Owner: c.Owner, Token: tx.Index}, c.TTL), nil
 }
 
-// Renew makes a lease last for the time TTL from now.
+// Renew makes a lock without a session last for at least the time TTL from now.
 type Renew struct {
 	Lock  string
 	Token uint64
@@ -57,11 +109,29 @@ func (c Renew) Apply(s *State, tx *raftstate.Tx) (Lease, error) {
 	if !isHeld || lease.Token != c.Token {
 		return Lease{}, errNotYours
 	}
-	tx.After(c.Lock, c.TTL, Release{c.Lock, c.Token}) // This replaces the lock's timer.
-	return lease, nil
+	if lease.Session != 0 {
+		return Lease{}, errInSession
+	}
+	if tx.Version >= 1 {
+		// A late renewal must not undo a longer one. Version 0 stored no time, and allowed a minute.
+		c.TTL = max(c.TTL, cmp.Or(lease.TTL, time.Minute))
+	}
+	return s.hold(tx, c.Lock, lease, c.TTL), nil
 }
 
-// Release ends a lease, at the request of its owner or of its timer.
+// hold stores a lock without a session, and sets its end anew.
+func (s *State) hold(tx *raftstate.Tx, lock string, lease Lease, ttl time.Duration) Lease {
+	if tx.Version >= 1 {
+		lease.TTL = ttl
+		tx.Lease(lock, ttl, Release{lock, lease.Token})
+	} else {
+		tx.After(lock, ttl, Release{lock, lease.Token})
+	}
+	s.Leases.Set(lock, lease)
+	return lease
+}
+
+// Release releases the lock that a token holds, at the request of its owner or at its lease's end.
 type Release struct {
 	Lock  string
 	Token uint64
@@ -71,7 +141,7 @@ func (c Release) Apply(s *State, tx *raftstate.Tx) (Lease, error) {
 	if lease, isHeld := s.Leases.Get(c.Lock); !isHeld || lease.Token != c.Token {
 		return Lease{}, errNotYours
 	}
-	s.Leases.Delete(c.Lock)
+	s.passOn(tx, c.Lock)
 	tx.Cancel(c.Lock)
 	return Lease{}, nil
 }

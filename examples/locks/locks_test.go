@@ -1,15 +1,20 @@
 package main
 
 import (
+	"bufio"
 	"context"
+	"encoding/json"
 	"fmt"
+	"io"
 	"log"
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,85 +26,355 @@ import (
 
 func TestCommands(t *testing.T) {
 	statetest.Check(t, machine, "testdata", func(rng *rand.Rand, s State) any {
-		lock := fmt.Sprint("lock", rng.IntN(5))
-		lease, _ := s.Leases.Get(lock)
-		token := lease.Token + uint64(rng.IntN(2))
-		return []any{Acquire{lock, "ann", time.Second}, Renew{lock, token, time.Second}, Release{lock, token}}[rng.IntN(3)]
-	})
-}
-
-// startCluster starts three servers on a network in memory. Call it in a bubble of virtual time.
-func startCluster(t *testing.T) (replicas []*raftstate.Replica[State]) {
-	var network rafttest.StreamNetwork
-	names := []string{"a", "b", "c"}
-	for _, name := range names {
-		replica, err := machine.Open(raftnode.Config{
-			Transport: network.Transport(name), Join: names, Logger: slog.New(slog.DiscardHandler),
-			Store: raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
-		})
-		if err != nil {
-			t.Fatal(err)
+		checkInvariants(t, s)
+		name, ttl := fmt.Sprint("name", rng.IntN(2)), time.Duration(1+rng.IntN(3))*time.Second
+		lease, _ := s.Leases.Get(name)
+		token, ids := lease.Token+uint64(rng.IntN(2)), []uint64{0}
+		for id := range s.Sessions.All() {
+			ids = append(ids, id)
 		}
-		t.Cleanup(func() { _ = replica.Node.Shutdown(context.Background()) })
-		replicas = append(replicas, replica)
-	}
-	if _, err := replicas[0].Read(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	return replicas
-}
-
-func TestRoutes(t *testing.T) {
-	rafttest.Synctest(t, func(t *testing.T) {
-		replicas, requests := startCluster(t), 0
-		stopping, stop := context.WithCancel(t.Context())
-		expect := func(method, target, key string, status int, body string) {
-			t.Helper()
-			requests++
-			w, r := httptest.NewRecorder(), httptest.NewRequest(method, target, nil)
-			r.Header.Set("Idempotency-Key", key)
-			routes(stopping, replicas[requests%3], "secret").ServeHTTP(w, r)
-			if w.Code != status || !strings.Contains(w.Body.String(), body) {
-				t.Errorf("%s %s: got %d %q, want %d %q", method, target, w.Code, w.Body, status, body)
+		id := ids[rng.IntN(len(ids))]
+		session, _ := s.Sessions.Get(id)
+		for lock := range session.Claims.All() {
+			if rng.IntN(4) == 0 {
+				return Leave{lock, id}
 			}
 		}
-		expect("POST", "/locks/door?owner=ann&ttl=10s", "first", http.StatusOK, "ann")
-		expect("POST", "/locks/door?owner=ann&ttl=10s", "first", http.StatusOK, "ann")
-		expect("POST", "/locks/door?owner=bob&ttl=10s", "", http.StatusConflict, "held by ann")
-		expect("POST", "/locks/door?ttl=1h", "", http.StatusBadRequest, "at most 1m")
-		expect("DELETE", "/locks/door?token=1", "", http.StatusConflict, "does not hold")
-		expect("GET", "/raft/backup", "", http.StatusForbidden, "LOCKS_ADMIN_TOKEN")
+		commands := []any{
+			Acquire{name, "ann", ttl}, Renew{name, token, ttl}, Release{name, token}, Upgrade{},
+			Open{"bob", ttl}, Open{"cy", ttl}, KeepAlive{id}, Close{id},
+			Enqueue{name, id}, Enqueue{name, id}, Enqueue{name, id}, Leave{name, id}, Put{name, "v", id}, Delete{name},
+		}
+		return commands[rng.IntN(len(commands))]
+	})
+}
 
-		s, _ := replicas[0].Read(t.Context())
-		lease, _ := s.Leases.Get("door")
+// checkInvariants checks that the sessions list exactly their locks, places and keys.
+func checkInvariants(t *testing.T, s State) {
+	var listed, found raftstate.Map[string, bool]
+	for id, session := range s.Sessions.All() {
+		for lock, claim := range session.Claims.All() {
+			if claim.Token != 0 {
+				listed.Set(fmt.Sprint(id, "holds", lock, claim.Token), true)
+			} else {
+				listed.Set(fmt.Sprint(id, "awaits", lock, claim.Place), true)
+			}
+		}
+		for key := range session.Keys.All() {
+			listed.Set(fmt.Sprint(id, "has", key), true)
+		}
+	}
+	for lock, lease := range s.Leases.All() {
+		if lease.Session != 0 {
+			found.Set(fmt.Sprint(lease.Session, "holds", lock, lease.Token), true)
+		}
+	}
+	for lock, queue := range s.Queues.All() {
+		if _, isHeld := s.Leases.Get(lock); !isHeld || queue.Len() == 0 {
+			t.Errorf("%s has the queue %v, and is held: %t", lock, queue, isHeld)
+		}
+		for place, id := range queue.All() {
+			found.Set(fmt.Sprint(id, "awaits", lock, place), true)
+		}
+	}
+	for name, key := range s.Keys.All() {
+		if key.Session != 0 {
+			found.Set(fmt.Sprint(key.Session, "has", name), true)
+		}
+	}
+	if !listed.Equal(found) {
+		t.Errorf("the sessions list %v, but the state has %v", listed, found)
+	}
+}
+
+var names = []string{"a", "b", "c"}
+
+// A service is three servers on a network in memory. Each request goes to the next one.
+type service struct {
+	*testing.T
+	network  rafttest.StreamNetwork
+	replicas []*raftstate.Replica[State]
+	client   *http.Client
+	stop     context.CancelFunc
+	requests int
+}
+
+// inService runs a test in virtual time.
+func inService(t *testing.T, test func(*service)) {
+	rafttest.Synctest(t, func(t *testing.T) {
+		stopping, stop := context.WithCancel(t.Context())
+		s, hosts := &service{T: t, stop: stop}, http.NewServeMux()
+		for _, name := range names {
+			replica, err := machine.Open(raftnode.Config{
+				Transport: s.network.Transport(name), Join: names, Logger: slog.New(slog.DiscardHandler),
+				Store: raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
+			})
+			must(t, err)
+			t.Cleanup(func() { _ = replica.Node.Shutdown(context.Background()) })
+			s.replicas = append(s.replicas, replica)
+			hosts.Handle(name+"/", routes(stopping, replica, "secret"))
+		}
+		s.client = httptest.NewTestServer(t, hosts).Client()
+		_, err := s.replicas[0].Read(t.Context())
+		must(t, err)
+		test(s)
+	})
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newRequest takes the method and the path, and then any body after a further space.
+func (s *service) newRequest(line string) *http.Request {
+	s.requests++
+	parts := append(strings.SplitN(line, " ", 3), "")
+	r, err := http.NewRequestWithContext(s.Context(), parts[0], "http://"+names[s.requests%3]+parts[1], strings.NewReader(parts[2]))
+	must(s.T, err)
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // As curl -d does.
+	return r
+}
+
+// send returns a channel for the status and the body of the answer, once the request has had time
+// to arrive.
+func (s *service) send(r *http.Request) <-chan string {
+	answer := make(chan string, 1)
+	go func() {
+		response, err := s.client.Do(r)
+		if err != nil {
+			answer <- err.Error()
+			return
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body) // A part of the body fails the comparison.
+		answer <- fmt.Sprint(response.StatusCode, " ", string(body))
+	}()
+	synctest.Sleep(100 * time.Millisecond)
+	return answer
+}
+
+func (s *service) start(format string, args ...any) <-chan string {
+	return s.send(s.newRequest(fmt.Sprintf(format, args...)))
+}
+
+// expect checks that the next answer or line has a text, and returns its ID or token, if any.
+func (s *service) expect(answer <-chan string, want string) uint64 {
+	s.Helper()
+	var got string
+	select {
+	case got = <-answer:
+	case <-time.After(2 * time.Minute):
+	}
+	if !strings.Contains(got, want) {
+		s.Fatalf("got %.200q, want %q", got, want)
+	}
+	var result struct{ ID, Token uint64 }
+	_ = json.Unmarshal([]byte(strings.TrimPrefix(got, "200 ")), &result)
+	return result.ID + result.Token
+}
+
+func (s *service) open(owner, ttl string) uint64 {
+	s.Helper()
+	return s.expect(s.start("POST /sessions?owner=%s&ttl=%s", owner, ttl), `200 {"ID":`)
+}
+
+// watch returns the lines of a watch in brackets, and then "end".
+func (s *service) watch(path string) <-chan string {
+	r, lines := s.newRequest("GET "+path), make(chan string, 100)
+	response, err := s.client.Do(r)
+	must(s.T, err)
+	if h := response.Header; !strings.HasPrefix(h.Get("Content-Type"), "text/plain") || h.Get("X-Content-Type-Options") != "nosniff" {
+		s.Errorf("a browser could take a watch with the headers %v for a page", h)
+	}
+	go func() {
+		defer response.Body.Close()
+		for scanner := bufio.NewScanner(response.Body); scanner.Scan(); {
+			lines <- "[" + scanner.Text() + "]"
+		}
+		lines <- "end"
+	}()
+	return lines
+}
+
+// expectEnd checks that the lease of a token ends a time after began.
+func (s *service) expectEnd(lock string, token uint64, began time.Time, ttl time.Duration) {
+	s.Helper()
+	s.expect(s.start("GET /locks/%s?while=%d", lock, token), `200 {"Owner":"","Token":0}`)
+	if held := time.Since(began); held < ttl || held > ttl+time.Second {
+		s.Errorf("the lease has ended after %v, want %v", held, ttl)
+	}
+}
+
+func TestLockWithoutASession(t *testing.T) {
+	inService(t, func(s *service) {
+		var token uint64
+		for range 2 {
+			r := s.newRequest("POST /locks/door?owner=ann&ttl=10s")
+			r.Header.Set("Idempotency-Key", "first")
+			token = s.expect(s.send(r), `200 {"Owner":"ann","Token":`)
+		}
+		s.expect(s.start("POST /locks/door?owner=bob&ttl=10s"), "409 the lock is held by ann")
+		s.expect(s.start("DELETE /locks/door?token=1"), "409 the token does not hold")
 		time.Sleep(8 * time.Second)
 		renewed := time.Now()
-		expect("PUT", fmt.Sprint("/locks/door?ttl=10s&token=", lease.Token), "", http.StatusOK, "ann")
-		expect("GET", fmt.Sprint("/locks/door?while=", lease.Token), "", http.StatusOK, `"Token":0`)
-		if held := time.Since(renewed); held < 10*time.Second || held > 11*time.Second {
-			t.Errorf("the lease has ended %v after its renewal for 10s", held)
-		}
+		s.expect(s.start("PUT /locks/door?ttl=20s&token=%d", token), "200")
+		s.expect(s.start("PUT /locks/door?ttl=1s&token=%d", token), "200") // It is late, and shorter.
+		s.expectEnd("door", token, renewed, 20*time.Second)
+	})
+}
 
-		began := time.Now()
-		time.AfterFunc(time.Second, stop)
-		expect("GET", "/locks/door?while=0", "", http.StatusOK, `"Token":0`)
-		if waited := time.Since(began); waited > 2*time.Second {
-			t.Errorf("a watch has held up the shutdown for %v", waited)
+func TestBadRequests(t *testing.T) {
+	inService(t, func(s *service) {
+		for line, want := range map[string]string{
+			"POST /locks/door?ttl=1h":                       "400 bad request: ttl",
+			"POST /sessions":                                "400 bad request: ttl",
+			"POST /locks/%003?ttl=1s":                       "400 bad request: text",
+			"POST /locks/door?session=":                     "400 bad request: session",
+			"GET /locks/door?while=x":                       "400 bad request: while",
+			"PUT /keys/ v":                                  "400 bad request: the name",
+			"PUT /keys/%ff v":                               "400 bad request: text",
+			"PUT /keys/k?session=0 v":                       "400 bad request: no session",
+			"PUT /keys/k?session=99 v":                      "404 the session",
+			"POST /locks/door?session=99":                   "404 the session",
+			"GET /raft/backup":                              "403 ",
+			"PUT /keys/k " + strings.Repeat("v", maxText+1): "400 bad request: text",
+		} {
+			s.expect(s.start("%s", line), want)
+		}
+		if state, err := s.replicas[0].Read(s.Context()); err != nil || state.Keys.Len()+state.Leases.Len()+state.Sessions.Len() > 0 {
+			s.Errorf("got the state %v and the error %v", state, err)
 		}
 	})
 }
 
-func TestOnlyTheLeaderReports(t *testing.T) {
+func TestSessionsWaitTheirTurn(t *testing.T) {
+	inService(t, func(s *service) {
+		const ask, leave = "POST /locks/door?session=%d", "DELETE /locks/door?session=%d"
+		last, second, silent, impatient, first := s.open("last", "1m"), s.open("second", "1m"), s.open("silent", "3s"), s.open("impatient", "1m"), s.open("first", "1m")
+		plain := s.expect(s.start("POST /locks/door?owner=ann&ttl=10s"), "200")
+		firsts, silents, impatients := s.start(ask, first), s.start(ask, silent), s.start(ask, impatient)
+		s.start(ask, second)
+		lasts, seconds := s.start(ask, last), s.start(ask, second) // A repetition keeps the place.
+
+		s.expect(s.start(leave, impatient), "200")
+		s.expect(impatients, "409 the session neither holds")
+		s.expect(silents, "404 the session has ended")
+		token := s.expect(firsts, `200 {"Owner":"first"`)
+		s.expect(s.start(ask, first), fmt.Sprintf(`"Token":%d,`, token))
+		s.expect(s.start("PUT /locks/door?token=%d&ttl=1s", token), "409 a session holds")
+		s.expect(s.start(leave, first), "200")
+		next := s.expect(seconds, `200 {"Owner":"second"`)
+		if len(lasts) > 0 {
+			s.Errorf("the last session has got %q too early", <-lasts)
+		}
+		s.expect(s.start("DELETE /sessions/%d", second), "200")
+		if final := s.expect(lasts, `200 {"Owner":"last"`); plain >= token || token >= next || next >= final {
+			s.Errorf("the tokens %d, %d, %d and %d do not rise", plain, token, next, final)
+		}
+	})
+}
+
+func TestKeysVanishWithTheirSession(t *testing.T) {
+	inService(t, func(s *service) {
+		id := s.open("ann", "2s")
+		s.expect(s.start("PUT /keys/web/a?session=%d session=1&x=<b>\n{}", id), "200")
+		lines := s.watch("/watch/keys/web/")
+		s.expect(lines, fmt.Sprintf(`"Changes":{"web/a":{"Value":"session=1\u0026x=\u003cb\u003e\n{}","Session":%d}}}]`, id))
+		s.expect(s.start("PUT /keys/webs?session=%d mine", id), "200")
+		s.expect(s.start("PUT /keys/webs anybody's"), "200")
+		for range 6 {
+			time.Sleep(time.Second)
+			s.expect(s.start("PUT /sessions/%d", id), "200")
+		}
+		s.expect(lines, "[]")
+		s.expect(lines, `"Changes":{"web/a":null}}]`)
+		s.expect(s.start("PUT /sessions/%d", id), "404 the session has ended")
+		s.expect(s.start("GET /keys/web/a"), "404 there is no such key")
+		s.expect(s.start("GET /keys/webs"), `200 {"Value":"anybody's"}`)
+		s.expect(s.start("DELETE /keys/webs"), "200")
+		s.expect(s.start("GET /keys/webs"), "404")
+	})
+}
+
+func TestOutageEndsWatchesButNoLease(t *testing.T) {
+	inService(t, func(s *service) {
+		id, token := s.open("ann", "3s"), s.expect(s.start("POST /locks/door?owner=bob&ttl=3s"), "200")
+		waiter := s.start("POST /locks/door?session=%d", id)
+		lines := s.watch("/watch/locks/")
+		s.expect(lines, `{"door":{"Owner":"bob"`)
+		for _, name := range names {
+			s.network.Isolate(name)
+		}
+		cut := time.Now()
+		s.expect(lines, `[{"Error":"the server cannot confirm`)
+		s.expect(lines, "end")
+		s.expect(waiter, "503 the server cannot confirm")
+		if silence := time.Since(cut); silence > checkInterval+callTimeout {
+			s.Errorf("the watch was silent for %v", silence)
+		}
+		s.expect(s.start("GET /watch/keys/"), `503 {"Error":`)
+		for _, name := range names {
+			s.network.Reconnect(name)
+		}
+		s.expect(s.start("GET /locks/door"), "bob")
+		time.Sleep(time.Second)
+		s.expect(s.start("PUT /sessions/%d", id), "200")
+		s.expect(s.start("PUT /locks/door?token=%d&ttl=3s", token), "200")
+	})
+}
+
+func TestWatchesDoNotHoldUpAShutdown(t *testing.T) {
+	inService(t, func(s *service) {
+		poll, lines := s.start("GET /locks/door?while=0"), s.watch("/watch/keys/")
+		s.expect(lines, `"Changes":{}`)
+		s.stop()
+		s.expect(lines, "shutting down")
+		if synctest.Sleep(time.Second); len(poll) == 0 {
+			s.Error("the long poll goes on")
+		}
+		s.expect(poll, `200 {"Owner":"","Token":0}`)
+	})
+}
+
+// The example of release 18 has written the backup. In it ann holds the door for a minute with the
+// token 3, by a request with the key "first", and bob holds the gate for 30 s with the token 4.
+func TestBackupOfVersion0(t *testing.T) {
+	inService(t, func(s *service) {
+		backup, err := os.Open("testdata/v0.backup")
+		must(s.T, err)
+		defer backup.Close()
+		for _, replica := range s.replicas {
+			if replica.Node.State() == raft.Leader {
+				must(s.T, replica.Node.RestoreBackup(s.Context(), backup))
+			}
+		}
+		r := s.newRequest("POST /locks/door?owner=ann&ttl=60s")
+		r.Header.Set("Idempotency-Key", "first")
+		s.expect(s.send(r), `200 {"Owner":"ann","Token":3}`)
+		s.expect(s.start("GET /locks/gate"), `200 {"Owner":"bob","Token":4}`)
+		s.expect(s.start("POST /locks/gate?session=%d", s.open("cy", "1m")), `200 {"Owner":"cy"`)
+		renewed := time.Now()
+		s.expect(s.start("PUT /locks/door?token=3&ttl=1s"), "200")
+		time.Sleep(10 * time.Second)
+		s.expectEnd("door", 3, renewed, time.Minute)
+	})
+}
+
+func TestOnlyTheLeaderRunsJobs(t *testing.T) {
 	var output strings.Builder
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&output)
-	rafttest.Synctest(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		for _, replica := range startCluster(t) {
-			go report(ctx, replica)
+	inService(t, func(s *service) {
+		for _, replica := range s.replicas {
+			go lead(s.Context(), replica)
 		}
 		time.Sleep(25 * time.Second)
-		cancel()
+		if !s.replicas[0].Local().IsUpgraded {
+			s.Error("the state still has version 0")
+		}
 	})
 	if reports := strings.Count(output.String(), "0 locks are held"); reports != 3 {
 		t.Errorf("got %d reports in 25 seconds, want 3", reports)

@@ -28,7 +28,7 @@ func main() {
 	server := &http.Server{Addr: *web, Handler: routes(stopping, replica, os.Getenv("LOCKS_ADMIN_TOKEN")), ReadHeaderTimeout: callTimeout}
 	served := make(chan error, 1)
 	go func() { served <- server.ListenAndServe() }()
-	go report(stopping, replica)
+	go lead(stopping, replica)
 	select {
 	case <-stopping.Done():
 	case <-replica.Node.Done():
@@ -42,13 +42,14 @@ func main() {
 	}
 }
 
-// report runs a job on the leader only. A deposed leader may run it once more, so an effect that
+// lead runs jobs on the leader only. A deposed leader may run them once more, so an effect that
 // must happen exactly once belongs in a command.
-func report(ctx context.Context, replica *raftstate.Replica[State]) {
+func lead(ctx context.Context, replica *raftstate.Replica[State]) {
 	_ = replica.Node.RunAsLeader(ctx, func(ctx context.Context, _ uint64) { // main handles the node's end
 		for {
+			upgrade(ctx, replica) // A server may be down when the first request comes.
 			if s, err := replica.Read(ctx); err == nil {
-				log.Printf("%d locks are held", s.Leases.Len())
+				log.Printf("%d sessions are open, and %d locks are held", s.Sessions.Len(), s.Leases.Len())
 			}
 			select {
 			case <-time.After(10 * time.Second):

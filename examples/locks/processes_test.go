@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -14,6 +15,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -41,27 +44,50 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// Ten clients contend for three locks on three processes, through kills, a rolling upgrade, a
-// backup and a restore.
+// sessionTTL is shorter than the pause and the loss of the quorum.
+const sessionTTL = 2 * time.Second
+
+// Clients with and without sessions contend for three locks on three processes, and watchers follow
+// them, through kills, a pause of the leader, a lost quorum, a rolling upgrade and a restore.
 func TestProcesses(t *testing.T) {
 	need.Slow(t)
-	c := startProcesses(t)
 	next := buildNextVersion(t)
-	h := &history{}
-	ctx, cancel := context.WithCancel(t.Context())
-	var clients sync.WaitGroup
+	c, h := startProcesses(t), &history{}
+	var background, clients sync.WaitGroup
+	defer background.Wait()
 	defer clients.Wait()
+	lasting, stop := context.WithCancel(t.Context())
+	defer stop()
+	var watchers []*watcher
+	for i := range c.servers {
+		for _, rows := range []string{"keys", "locks"} {
+			w := &watcher{server: i, rows: rows}
+			watchers = append(watchers, w)
+			background.Go(func() { c.watch(lasting, w) })
+		}
+	}
+	var sessions []uint64
+	var keys []string
+	for range 5 {
+		id := c.openSession()
+		sessions, keys = append(sessions, id), append(keys, fmt.Sprint("alive/", id), fmt.Sprint(id))
+		background.Go(func() { c.keepAlive(lasting, id) })
+	}
+	backup := filepath.Join(c.dir, "backup") // It has these sessions, so its restore ends none.
+	c.raftctl("backup", backup)
+	ctx, cancel := context.WithCancel(lasting)
 	defer cancel()
-	for i := range 10 {
+	for i, id := range sessions {
 		clients.Go(func() { c.contend(ctx, h, fmt.Sprint("client", i)) })
+		clients.Go(func() { c.takeTurns(ctx, h, id, fmt.Sprint("/locks/lock", min(i+1, 2))) })
 	}
 	kill := func() {
 		for end := time.Now().Add(*duration / 3); ; {
-			c.awaitLeases(h, 10)
+			c.awaitLeases(h)
 			i := c.kills % 3
 			c.servers[i].Kill()
 			c.kills++
-			c.awaitLeases(h, 10)
+			c.awaitLeases(h)
 			if c.start(i); time.Now().After(end) {
 				return
 			}
@@ -69,52 +95,75 @@ func TestProcesses(t *testing.T) {
 	}
 
 	kill()
-	backup := filepath.Join(c.dir, "backup")
-	c.raftctl("backup", backup)
+	silent := c.openSession()
+	c.insist(ctx, "POST", fmt.Sprint("/locks/lock2?session=", silent)) // Others wait until it ends.
+	paused := c.servers[c.leader()]
+	must(t, paused.Signal(syscall.SIGSTOP))
+	time.Sleep(sessionTTL * 3 / 2)
+	must(t, paused.Signal(syscall.SIGCONT))
+	c.awaitLeases(h)
+	c.await("the end of the silent session", func() bool {
+		_, status := c.insist(ctx, "GET", fmt.Sprint("/keys/alive/", silent))
+		return status == http.StatusNotFound
+	})
+
+	leader := c.leader()
+	c.servers[(leader+1)%3].Kill()
+	c.servers[(leader+2)%3].Kill()
+	time.Sleep(sessionTTL * 3 / 2)
+	c.start((leader + 1) % 3)
+	c.start((leader + 2) % 3)
+	c.awaitLeases(h)
+
 	for i := range c.servers {
-		if _, status := c.request(ctx, 0, "POST", "/locks/spare/break", ""); status == http.StatusOK {
+		if _, status := c.request(ctx, 0, "POST", "/count", ""); status == http.StatusOK {
 			t.Fatalf("the new command was applied after %d upgrades", i)
 		}
 		c.stop(i)
 		c.binaries[i] = next
 		c.start(i)
-		c.awaitLeases(h, 10)
+		c.awaitLeases(h)
 		c.raftctl("compare")
 	}
-	c.expectBroken(1)
+	c.expectCount(1)
 	kill()
 	c.raftctl("compare")
 
 	c.raftctl("restore", "-yes", backup)
-	c.expectBroken(1) // The backup is older than the field.
+	c.expectCount(1) // The backup is older than the field.
 	kill()
-	c.awaitLeases(h, 10)
+	c.awaitLeases(h)
 	c.raftctl("compare")
 
 	cancel()
 	clients.Wait()
 	h.check(t)
+	c.await("the watchers to have the servers' state", func() bool {
+		want := map[string]map[string]json.RawMessage{"keys": c.read("keys", keys), "locks": c.read("locks", []string{"lock0", "lock1", "lock2"})}
+		return !slices.ContainsFunc(watchers, func(w *watcher) bool { return !w.has(want[w.rows]) })
+	})
+	for _, id := range sessions {
+		if _, status := c.insist(lasting, "GET", fmt.Sprint("/keys/alive/", id)); status != http.StatusOK {
+			t.Errorf("the key of the session %d has the status %d", id, status)
+		}
+	}
 	t.Logf("%d leases, %d kills", len(h.leases), c.kills)
 }
 
 // nextVersion lists the edits of the source that add a command, its route, and a field.
 var nextVersion = []struct{ file, old, new string }{
-	{"locks.go", "Release{}},\n", "Release{}},\nraftstate.Commands{\"break\": Break{}},\n"},
-	{"locks.go", "type State struct {\n", `type Break struct{ Lock string }
+	{"state.go", "Delete{},\n\t},\n", "Delete{}},\nraftstate.Commands{\"count\": Count{}},\n"},
+	{"state.go", "type State struct {\n", `type Count struct{}
 
-		func (c Break) Apply(s *State, tx *raftstate.Tx) (Lease, error) {
-			s.Leases.Delete(c.Lock)
-			tx.Cancel(c.Lock)
-			s.Broken++
-			return Lease{Token: s.Broken}, nil
+		func (Count) Apply(s *State, _ *raftstate.Tx) (Lease, error) {
+			s.Count++
+			return Lease{Token: s.Count}, nil
 		}
 
 		type State struct {
-			Broken uint64
+			Count uint64
 		`},
-	{"routes.go", "\treturn mux\n", `mux.Handle("POST /locks/{lock}/break", handler(func(r *http.Request) (Lease, error) {
-			return a.call(r, Break{r.PathValue("lock")})
-		}))
+	{"routes.go", "\treturn mux\n", `handle("POST /count", func(r *request) (any, error) { return a.call(r, Count{}) })
 		return mux
 		`},
 	{"main.go", "\tflag.Parse()\n", "flag.Parse()\ngo func() { os.Stdin.Read(make([]byte, 1)); os.Exit(1) }()\n"},
@@ -139,13 +188,6 @@ func buildNextVersion(t *testing.T) string {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return binary
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // processes is a cluster of three servers.
@@ -221,16 +263,41 @@ func (c *processes) await(what string, isDone func() bool) {
 	}
 }
 
-func (c *processes) awaitLeases(h *history, more int) {
+// awaitLeases waits for more leases of the lock that only sessions take, and of one that none takes.
+func (c *processes) awaitLeases(h *history) {
 	c.t.Helper()
-	want := h.count() + more
-	c.await("more leases", func() bool { return h.count() >= want })
+	for path, had := range map[string]int{"/locks/lock0": h.count("/locks/lock0"), "/locks/lock2": h.count("/locks/lock2")} {
+		c.await("more leases of "+path, func() bool { return h.count(path) >= had+3 })
+	}
 }
 
-// expectBroken calls the next version's command, which returns the next version's field.
-func (c *processes) expectBroken(want uint64) {
+func (c *processes) leader() (leader int) {
+	c.await("a leader", func() bool {
+		leader = slices.IndexFunc([]int{0, 1, 2}, func(i int) bool {
+			metrics, _ := c.request(c.t.Context(), i, "GET", "/raft/metrics", "")
+			return regexp.MustCompile(`(?m)^raft_is_leader\S* 1$`).Match(metrics)
+		})
+		return leader >= 0
+	})
+	return leader
+}
+
+// read returns those of the named keys or locks that exist.
+func (c *processes) read(rows string, names []string) map[string]json.RawMessage {
+	found := map[string]json.RawMessage{}
+	for _, name := range names {
+		body, status := c.request(c.t.Context(), 0, "GET", "/"+rows+"/"+name, "")
+		if status != http.StatusNotFound && !bytes.Contains(body, []byte(`"Token":0`)) {
+			found[name] = bytes.TrimSpace(body)
+		}
+	}
+	return found
+}
+
+// expectCount calls the next version's command, which returns the next version's field.
+func (c *processes) expectCount(want uint64) {
 	c.t.Helper()
-	if lease, status := c.insist(c.t.Context(), "POST", "/locks/spare/break"); status != http.StatusOK || lease.Token != want {
+	if lease, status := c.insist(c.t.Context(), "POST", "/count"); status != http.StatusOK || lease.Token != want {
 		c.t.Fatalf("the new command got the status %d and the count %d, want %d", status, lease.Token, want)
 	}
 }
@@ -244,39 +311,127 @@ func (c *processes) raftctl(command string, args ...string) {
 	}
 }
 
-// request sends one request to server i. The status is 503 if the server does not answer.
-func (c *processes) request(ctx context.Context, i int, method, path, key string) (lease Lease, status int) {
-	// The URL is valid.
-	r, _ := http.NewRequestWithContext(ctx, method, "http://"+c.web[i]+path, nil)
+// request sends one request to server i. The status is 503 if the server does not answer soon, so
+// that a paused one holds up no client.
+func (c *processes) request(ctx context.Context, i int, method, path, key string) (body []byte, status int) {
+	ctx, cancel := context.WithTimeout(ctx, sessionTTL/4)
+	defer cancel()
+	// The URL is valid. A key gets a value that differs from request to request.
+	r, _ := http.NewRequestWithContext(ctx, method, "http://"+c.web[i]+path, strings.NewReader(key))
 	r.Header.Set("Idempotency-Key", key)
 	response, err := c.client.Do(r)
 	if err != nil {
-		return lease, http.StatusServiceUnavailable
+		return nil, http.StatusServiceUnavailable
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode == http.StatusOK && json.Unmarshal(body, &lease) != nil {
-		return lease, http.StatusServiceUnavailable
+	if body, err = io.ReadAll(response.Body); err != nil {
+		return nil, http.StatusServiceUnavailable
 	}
-	return lease, response.StatusCode
+	return body, response.StatusCode
 }
 
-// insist repeats a request on random servers until it has an outcome, for up to a minute.
-func (c *processes) insist(ctx context.Context, method, path string) (Lease, int) {
+// An answer has the fields of all results.
+type answer struct {
+	Lease
+	Opened
+}
+
+// insist repeats a request on one server after another until it has an outcome, for up to a minute.
+func (c *processes) insist(ctx context.Context, method, path string) (a answer, status int) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for key := fmt.Sprint(rand.Uint64()); ; child.Sleep(ctx, child.PollInterval) {
-		if lease, status := c.request(ctx, rand.IntN(3), method, path, key); status != http.StatusServiceUnavailable || ctx.Err() != nil {
-			return lease, status
+	for i, key := rand.IntN(3), fmt.Sprint(rand.Uint64()); ; i++ {
+		body, status := c.request(ctx, i%3, method, path, key)
+		if status == http.StatusOK && json.Unmarshal(body, &a) != nil {
+			c.t.Errorf("%s %s has returned %q", method, path, body)
+		}
+		if status != http.StatusServiceUnavailable || ctx.Err() != nil {
+			return a, status
+		}
+		child.Sleep(ctx, child.PollInterval)
+	}
+}
+
+// openSession opens a session with one key.
+func (c *processes) openSession() uint64 {
+	a, _ := c.insist(c.t.Context(), "POST", fmt.Sprint("/sessions?ttl=", sessionTTL))
+	if _, status := c.insist(c.t.Context(), "PUT", fmt.Sprintf("/keys/alive/%d?session=%[1]d", a.ID)); status != http.StatusOK {
+		c.t.Fatalf("the key of the new session %d got the status %d", a.ID, status)
+	}
+	return a.ID
+}
+
+// keepAlive renews a session on one server after another, until ctx ends.
+func (c *processes) keepAlive(ctx context.Context, id uint64) {
+	for i := 0; ctx.Err() == nil; i++ {
+		if _, status := c.request(ctx, i%3, "PUT", fmt.Sprint("/sessions/", id), ""); status == http.StatusNotFound {
+			c.t.Errorf("the session %d has ended, although it was renewed", id)
+			return
+		}
+		child.Sleep(ctx, sessionTTL/10)
+	}
+}
+
+// takeTurns waits for a lock, writes a key and releases the lock, until ctx ends.
+func (c *processes) takeTurns(ctx context.Context, h *history, id uint64, path string) {
+	for query := fmt.Sprint("?session=", id); ctx.Err() == nil; child.Sleep(ctx, rand.N(50*time.Millisecond)) {
+		l := heldLease{path: path, requested: time.Now()}
+		if lease, status := c.insist(ctx, "POST", path+query); status == http.StatusOK {
+			l.token, l.from = lease.Token, time.Now()
+			c.insist(ctx, []string{"PUT", "DELETE"}[rand.IntN(2)], fmt.Sprint("/keys/", id, query))
+			l.until = time.Now()
+			h.add(l)
+			c.insist(ctx, "DELETE", path+query)
 		}
 	}
 }
 
-// contend acquires locks until ctx ends. It renews some leases, and lets some expire.
+// A watcher follows the keys or the locks on one server.
+type watcher struct {
+	server int
+	rows   string
+
+	mu   sync.Mutex
+	view map[string]json.RawMessage
+}
+
+// watch keeps a watcher's view until ctx ends. It starts over whenever its watch ends.
+func (c *processes) watch(ctx context.Context, w *watcher) {
+	r, _ := http.NewRequestWithContext(ctx, "GET", "http://"+c.web[w.server]+"/watch/"+w.rows+"/", nil) // The URL is valid.
+	for ; ctx.Err() == nil; child.Sleep(ctx, child.PollInterval) {
+		response, err := c.client.Do(r)
+		if err != nil {
+			continue
+		}
+		for lines, view := json.NewDecoder(response.Body), map[string]json.RawMessage{}; ; {
+			var u update[string, json.RawMessage]
+			if lines.Decode(&u) != nil {
+				break
+			}
+			w.mu.Lock()
+			for key, value := range u.Changes {
+				if delete(view, key); value != nil {
+					view[key] = *value
+				}
+			}
+			w.view = view
+			w.mu.Unlock()
+		}
+		response.Body.Close()
+	}
+}
+
+func (w *watcher) has(rows map[string]json.RawMessage) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return reflect.DeepEqual(w.view, rows)
+}
+
+// contend acquires locks without a session until ctx ends. It renews some leases, and lets some expire.
 func (c *processes) contend(ctx context.Context, h *history, owner string) {
 	const ttl = 300 * time.Millisecond
 	for ctx.Err() == nil {
-		l := heldLease{path: fmt.Sprint("/locks/lock", rand.IntN(3)), requested: time.Now()}
+		l := heldLease{path: fmt.Sprint("/locks/lock", rand.IntN(2)), requested: time.Now()}
 		lease, status := c.insist(ctx, "POST", fmt.Sprintf("%s?owner=%s&ttl=%v", l.path, owner, ttl))
 		if status != http.StatusOK {
 			if lease, _ = c.insist(ctx, "GET", l.path); lease.Token != 0 {
@@ -320,10 +475,15 @@ func (h *history) add(l heldLease) {
 	h.leases = append(h.leases, l)
 }
 
-func (h *history) count() int {
+func (h *history) count(path string) (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.leases)
+	for _, l := range h.leases {
+		if l.path == path {
+			n++
+		}
+	}
+	return n
 }
 
 // check verifies that tokens always rise, and that only a restore makes leases of a lock overlap.

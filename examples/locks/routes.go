@@ -1,27 +1,28 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
 	"errors"
-	"fmt"
+	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftstate"
 )
 
 const (
-	maxTTL       = time.Minute     // Up to a minute, timers do not depend on wall clocks.
-	callTimeout  = 5 * time.Second // Without a majority a call would wait for ever.
-	watchTimeout = time.Minute
-	keepKeys     = 5 * time.Minute
+	maxTTL      = time.Minute
+	maxText     = 64 << 10
+	callTimeout = 5 * time.Second // Without a majority a call would wait for ever.
+	keepKeys    = 5 * time.Minute
 )
-
-var errBadRequest = errors.New("bad request")
 
 // An api answers the requests of the service's clients.
 type api struct {
@@ -31,10 +32,62 @@ type api struct {
 
 func routes(stopping context.Context, replica *raftstate.Replica[State], adminToken string) http.Handler {
 	a, mux := api{replica, stopping}, http.NewServeMux()
-	mux.Handle("POST /locks/{lock}", handler(a.acquire))
-	mux.Handle("PUT /locks/{lock}", handler(a.renew))
-	mux.Handle("DELETE /locks/{lock}", handler(a.release))
-	mux.Handle("GET /locks/{lock}", handler(a.read))
+	handle := func(pattern string, h handler) { mux.Handle(pattern, h) }
+	handle("POST /sessions", func(r *request) (any, error) {
+		return a.call(r, Open{r.text(r.FormValue("owner")), r.ttl()})
+	})
+	handle("PUT /sessions/{session}", func(r *request) (any, error) {
+		return a.call(r, KeepAlive{r.number("session")})
+	})
+	handle("DELETE /sessions/{session}", func(r *request) (any, error) {
+		return a.call(r, Close{r.number("session")})
+	})
+
+	handle("POST /locks/{name}", func(r *request) (any, error) {
+		if r.has("session") {
+			return a.awaitTurn(r, Enqueue{r.name(), r.number("session")})
+		}
+		return a.call(r, Acquire{r.name(), r.text(r.FormValue("owner")), r.ttl()})
+	})
+	handle("PUT /locks/{name}", func(r *request) (any, error) {
+		return a.call(r, Renew{r.name(), r.number("token"), r.ttl()})
+	})
+	handle("DELETE /locks/{name}", func(r *request) (any, error) {
+		if r.has("session") {
+			return a.call(r, Leave{r.name(), r.number("session")})
+		}
+		return a.call(r, Release{r.name(), r.number("token")})
+	})
+	handle("GET /locks/{name}", func(r *request) (any, error) {
+		if r.has("while") {
+			if err := a.awaitOtherToken(r, r.name(), r.number("while")); err != nil {
+				return nil, err
+			}
+		}
+		s, err := a.read(r.Context())
+		lease, _ := s.Leases.Get(r.name())
+		return lease, err
+	})
+
+	handle("PUT /keys/{name...}", func(r *request) (any, error) {
+		put := Put{Key: r.name(), Value: r.body()}
+		if r.has("session") {
+			put.Session = r.number("session")
+			r.require(put.Session != 0, "no session has the ID 0")
+		}
+		return a.call(r, put)
+	})
+	handle("DELETE /keys/{name...}", func(r *request) (any, error) { return a.call(r, Delete{r.name()}) })
+	handle("GET /keys/{name...}", func(r *request) (any, error) {
+		s, err := a.read(r.Context())
+		if key, ok := s.Keys.Get(r.name()); ok {
+			return key, nil
+		}
+		return nil, cmp.Or(err, errNoKey)
+	})
+
+	mux.Handle("GET /watch/keys/{prefix...}", a.stream(keysOf))
+	mux.Handle("GET /watch/locks/{prefix...}", a.stream(leasesOf))
 	mux.Handle("/raft/", &raftadmin.Handler{Raft: replica.Node.Raft, Authorize: func(r *http.Request) error {
 		if adminToken == "" || subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+adminToken)) != 1 {
 			return errors.New("this request needs the token that the server has in LOCKS_ADMIN_TOKEN")
@@ -44,100 +97,92 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 	return mux
 }
 
-func (a api) acquire(r *http.Request) (Lease, error) {
-	ttl, err := ttlOf(r)
-	if err != nil {
-		return Lease{}, err
+// call applies a command, unless one of the request's arguments was bad.
+func (a api) call[R any](r *request, command raftstate.Command[State, R]) (result R, err error) {
+	if r.err != nil {
+		return result, r.err
 	}
-	return a.call(r, Acquire{r.PathValue("lock"), r.FormValue("owner"), ttl})
-}
-
-func (a api) renew(r *http.Request) (Lease, error) {
-	token, errToken := tokenOf(r, "token")
-	ttl, errTTL := ttlOf(r)
-	if err := errors.Join(errToken, errTTL); err != nil {
-		return Lease{}, err
-	}
-	return a.call(r, Renew{r.PathValue("lock"), token, ttl})
-}
-
-func (a api) release(r *http.Request) (Lease, error) {
-	token, err := tokenOf(r, "token")
-	if err != nil {
-		return Lease{}, err
-	}
-	return a.call(r, Release{r.PathValue("lock"), token})
-}
-
-func (a api) call(r *http.Request, command raftstate.Command[State, Lease]) (Lease, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
 	defer cancel()
+	upgrade(ctx, a.replica)
 	if key := r.Header.Get("Idempotency-Key"); key != "" {
 		return raftstate.CallOnce(ctx, a.replica, key, keepKeys, command)
 	}
 	return raftstate.Call(ctx, a.replica, command)
 }
 
-func (a api) read(r *http.Request) (Lease, error) {
-	if r.URL.Query().Has("while") {
-		if err := a.watch(r); err != nil {
-			return Lease{}, err
-		}
+// upgrade tries to raise a state of version 0, as that of a new cluster or an old backup is. While a
+// server is old or silent that fails, and the commands of version 0 go on as they were.
+func upgrade(ctx context.Context, replica *raftstate.Replica[State]) {
+	if !replica.Local().IsUpgraded {
+		_, _ = raftstate.Call(ctx, replica, Upgrade{})
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
-	defer cancel()
-	s, err := a.replica.Read(ctx)
-	lease, _ := s.Leases.Get(r.PathValue("lock"))
-	return lease, err
 }
 
-// watch blocks while the lock has the request's token, which is 0 for a free lock. It returns early
-// after watchTimeout or at a shutdown, and the client then sees the same token.
-func (a api) watch(r *http.Request) error {
-	token, err := tokenOf(r, "while")
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), watchTimeout)
+func (a api) read(ctx context.Context) (State, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	defer context.AfterFunc(a.stopping, cancel)()
-	_, err = a.replica.Wait(ctx, func(s State) bool {
-		lease, _ := s.Leases.Get(r.PathValue("lock"))
-		return lease.Token != token
-	})
-	if ctx.Err() != nil {
-		return nil
-	}
-	return err
+	return a.replica.Read(ctx)
 }
 
-func ttlOf(r *http.Request) (time.Duration, error) {
+// A request parses its arguments, and remembers the first bad one.
+type request struct {
+	*http.Request
+	err error
+}
+
+func (r *request) require(ok bool, rule string) {
+	if !ok && r.err == nil {
+		r.err = errors.New("bad request: " + rule)
+	}
+}
+
+func (r *request) has(parameter string) bool {
+	return r.FormValue(parameter) != "" || r.Form.Has(parameter)
+}
+
+func (r *request) text(s string) string {
+	r.require(len(s) <= maxText && utf8.ValidString(s) && !strings.Contains(s, "\x00"), "text must be UTF-8 of up to 64 KiB, without NUL")
+	return s
+}
+
+func (r *request) name() string {
+	r.require(r.PathValue("name") != "", "the name is missing")
+	return r.text(r.PathValue("name"))
+}
+
+func (r *request) body() string {
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxText+1))
+	r.require(err == nil, "the body is incomplete")
+	return r.text(string(body))
+}
+
+func (r *request) number(parameter string) uint64 {
+	n, err := strconv.ParseUint(cmp.Or(r.PathValue(parameter), r.FormValue(parameter)), 10, 64)
+	r.require(err == nil, parameter+" must be a number")
+	return n
+}
+
+func (r *request) ttl() time.Duration {
 	ttl, err := time.ParseDuration(r.FormValue("ttl"))
-	if err != nil || ttl <= 0 || ttl > maxTTL {
-		return 0, fmt.Errorf("%w: ttl must be a duration such as 10s, and at most %v", errBadRequest, maxTTL)
-	}
-	return ttl, nil
+	r.require(err == nil && ttl > 0 && ttl <= maxTTL, "ttl must be a duration such as 10s, and at most "+maxTTL.String())
+	return ttl
 }
 
-func tokenOf(r *http.Request, parameter string) (uint64, error) {
-	token, err := strconv.ParseUint(r.FormValue(parameter), 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%w: %s must be the token of a lease", errBadRequest, parameter)
-	}
-	return token, nil
-}
+// A handler answers a request with JSON, or with the status that fits its error.
+type handler func(*request) (any, error)
 
-// A handler answers a request with a lease, or with the status that fits its error.
-type handler func(*http.Request) (Lease, error)
-
-func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	switch lease, err := h(r); {
+func (h handler) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
+	r := &request{Request: httpRequest}
+	switch result, err := h(r); {
+	case r.err != nil:
+		http.Error(w, r.err.Error(), http.StatusBadRequest)
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(lease) // An error means that the client has gone.
-	case errors.Is(err, errBadRequest):
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	case errors.Is(err, raftstate.ErrRejected):
+		_ = json.NewEncoder(w).Encode(result) // An error means that the client has gone.
+	case errors.Is(err, errNoSession), errors.Is(err, errNoKey):
+		http.Error(w, err.Error(), http.StatusNotFound)
+	case errors.Is(err, raftstate.ErrRejected), errors.Is(err, errNoClaim):
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

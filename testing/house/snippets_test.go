@@ -10,7 +10,7 @@ import (
 // snippetSources are the files from which the manual takes its Go code. `go test ./...` compiles
 // them all.
 var snippetSources = []string{
-	"example_durable_test.go", "examples/counter/*.go",
+	"example_durable_test.go", "examples/counter/*.go", "examples/locks/sessions.go",
 	"raftstate/internal/recipes/*.go",
 	"testing/nodes/discovery_test.go",
 	"testing/nodes/manual_test.go",

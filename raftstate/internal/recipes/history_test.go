@@ -1,0 +1,160 @@
+package recipes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftstate"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+type Store struct {
+	Keys     raftstate.Map[string, string]
+	Revision uint64                       // The index of the last change.
+	History  raftstate.Map[uint64, Event] // The latest changes, by the revision before each.
+}
+
+type Event struct {
+	Revision   uint64
+	Key, Value string
+}
+
+type Put struct{ Key, Value string }
+
+func (c Put) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
+	s.Keys.Set(c.Key, c.Value)
+	s.History.Set(s.Revision, Event{tx.Index, c.Key, c.Value})
+	s.Revision = tx.Index
+	for oldest := range s.History.All() {
+		if s.History.Len() <= 1000 {
+			break
+		}
+		s.History.Delete(oldest)
+	}
+	return s.Revision, nil
+}
+
+var ErrGap = errors.New("the history lacks the revision")
+
+// eventsAfter waits for changes after a revision, and returns them in order.
+func eventsAfter(ctx context.Context, r *raftstate.Replica[Store], revision uint64) (events []Event, err error) {
+	s, err := r.Wait(ctx, func(s Store) bool { return s.Revision != revision })
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := s.History.Get(revision); !ok {
+		return nil, ErrGap
+	}
+	for _, event := range s.History.From(revision) {
+		events = append(events, event)
+	}
+	return events, nil
+}
+
+func follow(ctx context.Context, replica *raftstate.Replica[Store], view map[string]string) error {
+	keys := func(s *Store) *raftstate.Map[string, string] { return &s.Keys }
+	for update, err := range replica.Watch(ctx, keys, "web/", "web/\xff") {
+		if err != nil {
+			return err
+		}
+		for change := range update.Changes {
+			if change.HasNew {
+				view[change.Key] = change.New
+			} else {
+				delete(view, change.Key)
+			}
+		}
+	}
+	return nil
+}
+
+var stores = raftstate.New[Store]("store", raftstate.Commands{"put": Put{}})
+
+// inStores runs a test on three servers in virtual time. put returns the event that it causes.
+func inStores(t *testing.T, test func(t *testing.T, replicas []*raftstate.Replica[Store], put func(key string) Event)) {
+	rafttest.Synctest(t, func(t *testing.T) {
+		var network rafttest.StreamNetwork
+		var replicas []*raftstate.Replica[Store]
+		names, puts := []string{"a", "b", "c"}, 0
+		for _, name := range names {
+			r, err := stores.Open(raftnode.Config{
+				Transport: network.Transport(name), Join: names, Logger: slog.New(slog.DiscardHandler),
+				Store: raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = r.Node.Shutdown(context.Background()) })
+			replicas = append(replicas, r)
+		}
+		test(t, replicas, func(key string) Event {
+			puts++
+			revision, err := raftstate.Call(t.Context(), replicas[0], Put{key, fmt.Sprint(puts)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return Event{revision, key, fmt.Sprint(puts)}
+		})
+	})
+}
+
+func TestHistory(t *testing.T) {
+	inStores(t, func(t *testing.T, replicas []*raftstate.Replica[Store], put func(string) Event) {
+		reads := 0
+		expect := func(revision uint64, wantErr error, want ...Event) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			reads++ // Each read resumes on another server.
+			if got, err := eventsAfter(ctx, replicas[reads%3], revision); !errors.Is(err, wantErr) || !slices.Equal(got, want) {
+				t.Fatalf("after %d: got %d events and the error %v, want %d and %v", revision, len(got), err, len(want), wantErr)
+			}
+		}
+		var all []Event
+		for range 1000 {
+			all = append(all, put("key"))
+		}
+		expect(0, nil, all...)
+		last := put("key")
+		expect(0, ErrGap)
+		expect(all[0].Revision, nil, append(all[1:], last)...)
+		expect(last.Revision, context.DeadlineExceeded)
+
+		leader := replicas[slices.IndexFunc(replicas, func(r *raftstate.Replica[Store]) bool { return r.Node.State() == raft.Leader })].Node
+		var backup bytes.Buffer
+		errBackup := leader.Backup(t.Context(), &backup)
+		undone := put("key")
+		if err := errors.Join(errBackup, leader.RestoreBackup(t.Context(), &backup)); err != nil {
+			t.Fatal(err)
+		}
+		expect(undone.Revision, ErrGap)
+		next := put("key")
+		expect(undone.Revision, ErrGap)
+		expect(last.Revision, nil, next)
+	})
+}
+
+func TestWatchOfAPrefix(t *testing.T) {
+	inStores(t, func(t *testing.T, replicas []*raftstate.Replica[Store], put func(string) Event) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		want, view, ended := map[string]string{"web/a": put("web/a").Value}, map[string]string{}, make(chan error)
+		go func() { ended <- follow(ctx, replicas[1], view) }()
+		synctest.Sleep(time.Second)
+		put("webs")
+		want["web/ü"] = put("web/ü").Value
+		if err := <-ended; !errors.Is(err, context.DeadlineExceeded) || !maps.Equal(view, want) {
+			t.Errorf("got %v and the error %v, want %v", view, err, want)
+		}
+	})
+}
