@@ -1,12 +1,13 @@
-// Locks is a coordination service on package raftstate. It has sessions, locks that wait their turn,
-// keys that vanish with their session, and watches.
+// Locks is a coordination service on package raftstate. It has sessions, locks that wait their
+// turn, keys that vanish with their session, and watches.
 //
 // Start one server:
 //
 //	go run ./examples/locks
 //
-// Or start three, each with its own directory and addresses, and with the same list of all three. On
-// a network they also need the same output of "openssl rand -hex 32" in the variable RAFT_SECRET:
+// Or start three, each with its own directory and addresses, and with the same list of all three.
+// On a network they also need the same output of "openssl rand -hex 32" in the variable
+// RAFT_SECRET:
 //
 //	go run ./examples/locks -dir a -http 127.0.0.1:8001 -raft 127.0.0.1:7001 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 //
@@ -17,18 +18,17 @@
 // # Sessions
 //
 // A session ends unless its owner renews it, and requests for it then get the status 404. The owner
-// may rely on it for the ttl from the moment at which it sent its last successful renewal. An outage
-// of the service ends no session. Use the ID that the first command prints:
+// may rely on it for the ttl from the moment at which it sent its last successful renewal. An
+// outage of the service ends no session. Use the ID that the first command prints:
 //
 //	curl -X POST '127.0.0.1:8001/sessions?owner=ann&ttl=60s'   # opens: {"ID":4}
 //	curl -X PUT '127.0.0.1:8001/sessions/4'                    # renews
-//	curl -X DELETE '127.0.0.1:8001/sessions/4'                 # ends it, with its locks and keys
 //
 // # Locks
 //
-// Sessions get a lock in the order in which they have asked for it. Each holder gets a higher fencing
-// token than the one before, so a resource can refuse a former holder. A session keeps its place if
-// its request breaks off, so repeat the request, or give the place up:
+// Sessions get a lock in the order in which they have asked for it. Each holder gets a higher
+// fencing token than the one before, so a resource can refuse a former holder. A session keeps its
+// place if its request breaks off, so repeat the request, or give the place up:
 //
 //	curl -X POST '127.0.0.1:8001/locks/door?session=4'     # waits: {"Owner":"ann","Token":5,"Session":4}
 //	curl -X DELETE '127.0.0.1:8001/locks/door?session=4'   # releases, or gives up the place
@@ -48,7 +48,8 @@
 //	curl -N '127.0.0.1:8001/watch/keys/web/' &                       # follows a prefix; also /watch/locks/
 //	curl -X PUT -d 10.0.0.7 '127.0.0.1:8001/keys/web/a?session=4'    # without a session, the key stays
 //	curl '127.0.0.1:8001/keys/web/a'                                 # {"Value":"10.0.0.7","Session":4}
-//	curl -X DELETE '127.0.0.1:8001/keys/web/a'
+//	curl -X DELETE '127.0.0.1:8001/keys/web/a'                       # deletes
+//	curl -X DELETE '127.0.0.1:8001/sessions/4'                       # ends the session and its keys
 //
 // A watch prints a line of JSON with the present rows, and then lines with their changes, such as
 // {"Index":12,"Changes":{"web/a":null}} for a deletion. An empty line every five seconds shows that
@@ -63,5 +64,6 @@
 //
 // Version 0 of this service had only locks without sessions. Once all servers are up and have
 // version 1, they switch to it, which rules out a rollback. Until then requests for sessions, and
-// writes of keys, get the status 503.
+// writes of keys, get the status 503. A lock from before the switch counts as having a ttl of a
+// minute from its next renewal on.
 package main

@@ -263,7 +263,8 @@ func (c *processes) await(what string, isDone func() bool) {
 	}
 }
 
-// awaitLeases waits for more leases of the lock that only sessions take, and of one that none takes.
+// awaitLeases waits for more leases of the lock that only sessions take, and of one that none
+// takes.
 func (c *processes) awaitLeases(h *history) {
 	c.t.Helper()
 	for path, had := range map[string]int{"/locks/lock0": h.count("/locks/lock0"), "/locks/lock2": h.count("/locks/lock2")} {
@@ -427,7 +428,8 @@ func (w *watcher) has(rows map[string]json.RawMessage) bool {
 	return reflect.DeepEqual(w.view, rows)
 }
 
-// contend acquires locks without a session until ctx ends. It renews some leases, and lets some expire.
+// contend acquires locks without a session until ctx ends. It renews some leases, and lets some
+// expire.
 func (c *processes) contend(ctx context.Context, h *history, owner string) {
 	const ttl = 300 * time.Millisecond
 	for ctx.Err() == nil {

@@ -111,8 +111,8 @@ func (a api) call[R any](r *request, command raftstate.Command[State, R]) (resul
 	return raftstate.Call(ctx, a.replica, command)
 }
 
-// upgrade tries to raise a state of version 0, as that of a new cluster or an old backup is. While a
-// server is old or silent that fails, and the commands of version 0 go on as they were.
+// upgrade tries to raise a state of version 0, as that of a new cluster or an old backup is. While
+// a server is old or silent that fails, and the commands of version 0 go on as they were.
 func upgrade(ctx context.Context, replica *raftstate.Replica[State]) {
 	if !replica.Local().IsUpgraded {
 		_, _ = raftstate.Call(ctx, replica, Upgrade{})

@@ -29,9 +29,9 @@ type update[K comparable, V any] struct {
 	Changes map[K]*V
 }
 
-// follow passes the updates of a watch to goesOn, until that returns false. A watch on a server that
-// is cut off would be silent, so follow checks regularly for a majority. It passes nil if there is
-// one, and fails otherwise.
+// follow passes the updates of a watch to goesOn, until that returns false. A watch on a server
+// that is cut off would be silent, so follow checks regularly for a majority. It passes nil if
+// there is one, and fails otherwise.
 func (a api) follow[K cmp.Ordered, V any](ctx context.Context, field func(*State) *raftstate.Map[K, V], first, last K, goesOn func(*update[K, V]) bool) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
