@@ -44,11 +44,13 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// sessionTTL is shorter than the pause and the loss of the quorum.
-const sessionTTL = 2 * time.Second
+const (
+	sessionTTL = 2 * time.Second
+	outage     = 3 * time.Second // The length of a pause, and of the loss of the quorum.
+)
 
 // Clients with and without sessions contend for three locks on three processes, and watchers follow
-// them, through kills, a pause of the leader, a lost quorum, a rolling upgrade and a restore.
+// them, through kills, pauses, a lost quorum, a rolling upgrade and a restore.
 func TestProcesses(t *testing.T) {
 	need.Slow(t)
 	next := buildNextVersion(t)
@@ -97,22 +99,22 @@ func TestProcesses(t *testing.T) {
 	kill()
 	silent := c.openSession()
 	c.insist(ctx, "POST", fmt.Sprint("/locks/lock2?session=", silent)) // Others wait until it ends.
-	paused := c.servers[c.leader()]
-	must(t, paused.Signal(syscall.SIGSTOP))
-	time.Sleep(sessionTTL * 3 / 2)
-	must(t, paused.Signal(syscall.SIGCONT))
+	c.pause(c.leader())
 	c.awaitLeases(h)
 	c.await("the end of the silent session", func() bool {
 		_, status := c.insist(ctx, "GET", fmt.Sprint("/keys/alive/", silent))
 		return status == http.StatusNotFound
 	})
 
+	c.pause(0, 1, 2)
+	c.awaitLeases(h)
+
 	leader := c.leader()
+	c.servers[leader].Kill()
 	c.servers[(leader+1)%3].Kill()
-	c.servers[(leader+2)%3].Kill()
-	time.Sleep(sessionTTL * 3 / 2)
+	time.Sleep(outage)
 	c.start((leader + 1) % 3)
-	c.start((leader + 2) % 3)
+	c.start(leader)
 	c.awaitLeases(h)
 
 	for i := range c.servers {
@@ -254,11 +256,21 @@ func (c *processes) stop(i int) {
 	}
 }
 
+func (c *processes) pause(servers ...int) {
+	for _, i := range servers {
+		must(c.t, c.servers[i].Signal(syscall.SIGSTOP))
+	}
+	time.Sleep(outage)
+	for _, i := range servers {
+		must(c.t, c.servers[i].Signal(syscall.SIGCONT))
+	}
+}
+
 func (c *processes) await(what string, isDone func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(2 * time.Minute); !isDone(); time.Sleep(child.PollInterval) {
-		if time.Now().After(end) {
-			c.t.Fatalf("timed out waiting for %s", what)
+		if c.t.Failed() || time.Now().After(end) {
+			c.t.Fatalf("gave up waiting for %s", what)
 		}
 	}
 }
@@ -365,11 +377,15 @@ func (c *processes) openSession() uint64 {
 // keepAlive renews a session on one server after another, until ctx ends.
 func (c *processes) keepAlive(ctx context.Context, id uint64) {
 	for i := 0; ctx.Err() == nil; i++ {
-		if _, status := c.request(ctx, i%3, "PUT", fmt.Sprint("/sessions/", id), ""); status == http.StatusNotFound {
+		switch _, status := c.request(ctx, i%3, "PUT", fmt.Sprint("/sessions/", id), ""); status {
+		case http.StatusNotFound:
 			c.t.Errorf("the session %d has ended, although it was renewed", id)
 			return
+		case http.StatusOK:
+			child.Sleep(ctx, sessionTTL/10)
+		default: // Back off, so that a renewal is not always waiting when an outage ends.
+			child.Sleep(ctx, rand.N(sessionTTL/4))
 		}
-		child.Sleep(ctx, sessionTTL/10)
 	}
 }
 
