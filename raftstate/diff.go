@@ -36,7 +36,8 @@ func (m Map[K, V]) Diff(old Map[K, V]) iter.Seq[Change[K, V]] {
 	}
 }
 
-// Equal reports whether two Maps have the same keys and values. It costs at most what [Map.Diff] does.
+// Equal reports whether two Maps have the same keys and values. It costs at most what [Map.Diff]
+// does.
 func (m Map[K, V]) Equal(other Map[K, V]) bool {
 	if m.Len() != other.Len() {
 		return false

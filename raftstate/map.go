@@ -19,8 +19,8 @@ import (
 // also holds for a Map within a Map. Get, Set and Delete take logarithmic time. A large Map
 // may keep the values that its last few writes have replaced in memory, until further writes.
 //
-// Compare Maps with [Map.Equal] and [Map.Diff]. [reflect.DeepEqual] also compares their internal layout, which
-// is the same after the same writes, but differs between servers.
+// Compare Maps with [Map.Equal] and [Map.Diff]. [reflect.DeepEqual] also compares their internal
+// layout, which is the same after the same writes, but differs between servers.
 type Map[K cmp.Ordered, V any] struct {
 	_          [0]func() // The operator == would compare addresses, so this field forbids it.
 	valueCodec *codec    // The codec of V, which saves its lookup, or nil.

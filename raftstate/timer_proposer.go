@@ -278,8 +278,8 @@ func (b *timerBatch[S]) proposeKeyExpiries() {
 }
 
 // proposeUserTimers proposes the entries of the due timers of Tx.After and Tx.Lease, until their
-// queues have used up their quotas. A timer is postponed if its command panics in a dry run, or needs a version
-// that some server may lack.
+// queues have used up their quotas. A timer is postponed if its command panics in a dry run, or
+// needs a version that some server may lack.
 func (b *timerBatch[S]) proposeUserTimers() error {
 	includesQueue := func(queue queueID) bool {
 		return queue != keyExpiryQueue && *b.quota(queue) > 0

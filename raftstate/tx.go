@@ -75,14 +75,15 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 	tx.setTimer(userTimerPrefix, leasePrefix, name, d, command)
 }
 
-// Lease is like [Tx.After], for something that a client keeps alive by renewing it, such as a session.
-// A renewal is another call with the same name. The command is applied once d has passed since the
-// last one, and never earlier, whatever any wall clock shows.
+// Lease is like [Tx.After], for something that a client keeps alive, such as a session. Each call
+// with the same name renews the lease, and replaces its time, even by a shorter one. The command is
+// applied once d has passed since the last renewal, and never earlier, whatever any wall clock
+// shows.
 //
 // Time in which no client could renew does not end a lease. After an election, a lost quorum, a
-// full disk or a restart of the cluster, each lease has its whole d again. So it has after a pause of
-// the leader's process, or over a second in which entries stay unapplied, if that lasts for an
-// eighth of d. A shorter one adds only its own length, so that hiccups keep no lease for ever.
+// full disk or a restart of the cluster, each lease has its whole d again. The same holds if the
+// leader's process pauses for an eighth of d, or if entries stay unapplied for that long and over a
+// second. A shorter pause or stall adds only its own length, so that hiccups keep no lease for ever.
 // Servers look for all this sixteen times during d, and at least every 250 ms, so a lease may end
 // that much later.
 //

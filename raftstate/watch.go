@@ -90,7 +90,8 @@ type runningFeed struct {
 	stop     context.CancelFunc
 }
 
-// joinFeed returns the feed of the Map at an offset, whose goroutine runs until its last watcher leaves.
+// joinFeed returns the feed of the Map at an offset, whose goroutine runs until its last watcher
+// leaves.
 func (r *Replica[S]) joinFeed[K cmp.Ordered, V any](offset uintptr) (_ *feed[K, V], leave func()) {
 	all := &r.feeds
 	all.mu.Lock()

@@ -16,7 +16,8 @@ type Difference[K cmp.Ordered, V any] struct {
 // A Range is the keys from First to Last, inclusive.
 type Range[K cmp.Ordered] struct{ First, Last K }
 
-// Diff yields the differences from old to t in the order of their keys, in a range unless that is nil.
+// Diff yields the differences from old to t in the order of their keys, in a range unless that is
+// nil.
 func (t *Tree[K, V]) Diff(old *Tree[K, V], within *Range[K], yield func(Difference[K, V]) bool) {
 	// For the keys of pending writes the nodes are outdated, so those are looked up.
 	var room [2 * maxPending]K
