@@ -12,8 +12,9 @@
 //	go run ./examples/locks -dir a -http 127.0.0.1:8001 -raft 127.0.0.1:7001 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 //
 // Any server takes any request. After the status 503 the outcome is unknown. A request with the
-// header Idempotency-Key can then be repeated safely for five minutes, on any server. Names and
-// values are UTF-8 text of up to 64 KiB.
+// header Idempotency-Key can then be repeated safely for five minutes, on any server. The ttl of a
+// session or lock that it gets counts from the first sending. Renewals ignore the header, so each
+// repetition renews. Names are UTF-8 text of up to 1 KiB, and values of up to 64 KiB.
 //
 // # Sessions
 //

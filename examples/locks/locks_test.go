@@ -226,20 +226,39 @@ func TestLockWithoutASession(t *testing.T) {
 	})
 }
 
+func TestRepeatedRenewalGetsNoStoredAnswer(t *testing.T) {
+	inService(t, func(s *service) {
+		id, token := s.open("ann", "3s"), s.expect(s.start("POST /locks/door?owner=bob&ttl=3s"), "200")
+		renew := func(line, want string) {
+			r := s.newRequest(line)
+			r.Header.Set("Idempotency-Key", line)
+			s.expect(s.send(r), want)
+		}
+		session, lock := fmt.Sprint("PUT /sessions/", id), fmt.Sprint("PUT /locks/door?ttl=3s&token=", token)
+		renew(session, "200")
+		renew(lock, "200")
+		time.Sleep(5 * time.Second)
+		renew(session, "404 the session has ended")
+		renew(lock, "409 the token does not hold")
+	})
+}
+
 func TestBadRequests(t *testing.T) {
 	inService(t, func(s *service) {
 		for line, want := range map[string]string{
-			"POST /locks/door?ttl=1h":                       "400 bad request: ttl",
-			"POST /sessions":                                "400 bad request: ttl",
-			"POST /locks/%003?ttl=1s":                       "400 bad request: text",
-			"POST /locks/door?session=":                     "400 bad request: session",
-			"GET /locks/door?while=x":                       "400 bad request: while",
-			"PUT /keys/ v":                                  "400 bad request: the name",
-			"PUT /keys/%ff v":                               "400 bad request: text",
-			"PUT /keys/k?session=0 v":                       "400 bad request: no session",
-			"PUT /keys/k?session=99 v":                      "404 the session",
-			"POST /locks/door?session=99":                   "404 the session",
-			"GET /raft/backup":                              "403 ",
+			"POST /locks/door?ttl=1h":     "400 bad request: ttl",
+			"POST /sessions":              "400 bad request: ttl",
+			"POST /locks/%003?ttl=1s":     "400 bad request: text",
+			"POST /locks/door?session=":   "400 bad request: session",
+			"GET /locks/door?while=x":     "400 bad request: while",
+			"PUT /keys/ v":                "400 bad request: the name",
+			"PUT /keys/%ff v":             "400 bad request: text",
+			"PUT /keys/k?session=0 v":     "400 bad request: no session",
+			"PUT /keys/k?session=99 v":    "404 the session",
+			"POST /locks/door?session=99": "404 the session",
+			"PUT /keys/k?session=4; v":    "400 bad request: the query",
+			"POST /locks/" + strings.Repeat("n", maxName+1) + "?ttl=1s": "400 bad request: a name",
+			"GET /raft/backup": "403 ",
 			"PUT /keys/k " + strings.Repeat("v", maxText+1): "400 bad request: text",
 		} {
 			s.expect(s.start("%s", line), want)

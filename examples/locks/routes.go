@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ import (
 
 const (
 	maxTTL      = time.Minute
+	maxName     = 1 << 10
 	maxText     = 64 << 10
 	callTimeout = 5 * time.Second // Without a majority a call would wait for ever.
 	keepKeys    = 5 * time.Minute
@@ -37,7 +39,7 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 		return a.call(r, Open{r.text(r.FormValue("owner")), r.ttl()})
 	})
 	handle("PUT /sessions/{session}", func(r *request) (any, error) {
-		return a.call(r, KeepAlive{r.number("session")})
+		return a.renew(r, KeepAlive{r.number("session")})
 	})
 	handle("DELETE /sessions/{session}", func(r *request) (any, error) {
 		return a.call(r, Close{r.number("session")})
@@ -50,7 +52,7 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 		return a.call(r, Acquire{r.name(), r.text(r.FormValue("owner")), r.ttl()})
 	})
 	handle("PUT /locks/{name}", func(r *request) (any, error) {
-		return a.call(r, Renew{r.name(), r.number("token"), r.ttl()})
+		return a.renew(r, Renew{r.name(), r.number("token"), r.ttl()})
 	})
 	handle("DELETE /locks/{name}", func(r *request) (any, error) {
 		if r.has("session") {
@@ -111,6 +113,13 @@ func (a api) call[R any](r *request, command raftstate.Command[State, R]) (resul
 	return raftstate.Call(ctx, a.replica, command)
 }
 
+// renew is like call, but always applies the command. A stored answer would report a renewal that
+// has not happened.
+func (a api) renew[R any](r *request, command raftstate.Command[State, R]) (R, error) {
+	r.Header.Del("Idempotency-Key")
+	return a.call(r, command)
+}
+
 // upgrade tries to raise a state of version 0, as that of a new cluster or an old backup is. While
 // a server is old or silent that fails, and the commands of version 0 go on as they were.
 func upgrade(ctx context.Context, replica *raftstate.Replica[State]) {
@@ -148,6 +157,7 @@ func (r *request) text(s string) string {
 
 func (r *request) name() string {
 	r.require(r.PathValue("name") != "", "the name is missing")
+	r.require(len(r.PathValue("name")) <= maxName, "a name may have up to 1 KiB")
 	return r.text(r.PathValue("name"))
 }
 
@@ -174,6 +184,8 @@ type handler func(*request) (any, error)
 
 func (h handler) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
 	r := &request{Request: httpRequest}
+	_, err := url.ParseQuery(r.URL.RawQuery) // FormValue would skip a bad parameter.
+	r.require(err == nil, "the query is malformed")
 	switch result, err := h(r); {
 	case r.err != nil:
 		http.Error(w, r.err.Error(), http.StatusBadRequest)
