@@ -203,7 +203,8 @@ type cluster[S any] struct {
 	addresses []string
 	stores    []raftnode.Store
 	replicas  []atomic.Pointer[Replica[S]]
-	log       logBuffer // The errors and warnings of all servers.
+	timeout   time.Duration // If it is not 0, it replaces Raft's timeouts at the next start.
+	log       logBuffer     // The errors and warnings of all servers.
 }
 
 // runCluster runs a test on a cluster that has elected a leader.
@@ -238,6 +239,9 @@ func (c *cluster[S]) start(i int) {
 	c.t.Helper()
 	conf := raft.DefaultConfig()
 	conf.TrailingLogs = 5
+	if c.timeout > 0 {
+		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = c.timeout, c.timeout, c.timeout
+	}
 	r, err := c.machine.Open(raftnode.Config{
 		ID: c.addresses[i], Join: c.addresses, Transport: c.network.Join(c.address(i)), Store: c.stores[i], Raft: conf,
 		Logger: slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelWarn})),

@@ -80,6 +80,8 @@ type scheduledTimer struct {
 	isLease    bool
 	lostBefore time.Duration // For a lease, the time of earlier outages, which notBefore need not make up for.
 
+	awaitedIndex uint64 // For a due lease, the entry that must be applied before it ends, or 0.
+
 	queue     queueID
 	heapIndex int32 // The position in the queue, or notQueued.
 }

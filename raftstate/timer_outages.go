@@ -13,8 +13,12 @@ import (
 //
 // While there are leases, each server looks at its node regularly. The node counts the elections,
 // and the commands that it has refused for lack of space. A look that comes late reveals a pause of
-// the process, and entries that stay unapplied reveal a stalled disk or state machine. A lost quorum
-// ends in an election. Followers look too, because the leadership may be transferred to them.
+// the process, and entries that stay unapplied reveal a stalled disk or state machine. Followers look
+// too, because the leadership may be transferred to them.
+//
+// A short loss of the quorum ends in no election, and may fall between two regular heartbeats. So a
+// leader that has not heard from a majority for a sixteenth of the shortest lease sends heartbeats.
+// An overdue answer reveals a gap in the contact, which counts like a pause.
 //
 // Only the leader uses the findings, and only when a lease is due, so that a renewal costs no more
 // than that of any timer.
@@ -27,8 +31,12 @@ const (
 	// minStall is how long entries must stay unapplied for an outage. A commit far away is no outage.
 	minStall = time.Second
 
-	// A pause or a stall that lasts for this part of a lease gives the lease its whole time again. A
-	// shorter one adds only its own length, or else hiccups would keep a long lease for ever.
+	// minGap is how late a majority's answer must be for an outage, beyond two round trips and a look.
+	minGap = 100 * time.Millisecond
+
+	// A pause or a gap that lasts for this part of a lease gives the lease its whole time again. A
+	// shorter one adds only its own length, or else hiccups would keep a long lease for ever. So does
+	// any stall, because a service's own slow commands may cause stalls all the time.
 	partForWholeTime = 8
 )
 
@@ -36,25 +44,39 @@ const (
 type outages struct {
 	monotonicZero time.Time
 
-	mu       sync.Mutex
-	progress func() private.Progress // The function is nil before the node runs.
-	next     *time.Timer             // The Go timer for the next look, or nil without leases.
-	interval time.Duration           // The interval is 0 without leases.
+	mu             sync.Mutex
+	progress       func() private.Progress // The function is nil before the node runs.
+	sendHeartbeats func()
+	next           *time.Timer   // The Go timer for the next look, or nil without leases.
+	interval       time.Duration // The interval is 0 without leases.
+	shortest       time.Duration // The time of the shortest lease, or up to half less.
+
+	leases [64]leaseClass // The present leases, by the bit length of their time.
 
 	seen     private.Progress // What the last look has seen.
 	lookedAt time.Duration
 	movedAt  time.Duration // The last look at which no entries were stuck.
+	heardAt  time.Duration // The last look that found a new contact with a majority, or needed none.
+	askedAt  time.Duration // The first look since then that has sent heartbeats, or 0.
 	resumeAt uint64        // The entry that ends the present interruption once it is applied, or 0.
 
-	lost    time.Duration     // The sum of all pauses and stalls.
+	lost    time.Duration     // The sum of all pauses, gaps and stalls.
 	endedAt [64]time.Duration // The end of the last outage, by the bit length of its least duration.
 }
 
+// A leaseClass counts leases whose times differ by less than a factor of two.
+type leaseClass struct {
+	count    int
+	shortest time.Duration // The shortest time since the count was last 0.
+}
+
+func classOf(d time.Duration) int { return bits.Len64(uint64(max(d, 0))) }
+
 // start connects o to its node.
-func (o *outages) start(progress func() private.Progress) {
+func (o *outages) start(progress func() private.Progress, sendHeartbeats func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.progress = progress
+	o.progress, o.sendHeartbeats = progress, sendHeartbeats
 	o.beginLooking()
 }
 
@@ -62,15 +84,36 @@ func (o *outages) start(progress func() private.Progress) {
 func (o *outages) addLease(delay time.Duration) (lost time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if interval := min(max(delay/looksPerLease, minLookInterval), maxLookInterval); o.interval == 0 {
-		o.interval = interval
+	class := &o.leases[classOf(delay)]
+	if class.count++; class.count == 1 || delay < class.shortest {
+		class.shortest = delay
+	}
+	if o.interval == 0 {
+		o.followShortest()
 		o.beginLooking()
-	} else if interval < o.interval {
+	} else if delay < o.shortest {
 		o.look() // The pending look would seem late by the new interval.
-		o.interval = interval
+		o.followShortest()
 		o.scheduleLook()
 	}
 	return o.lost
+}
+
+// removeLease lets the looks become rarer, from the next one on.
+func (o *outages) removeLease(delay time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.leases[classOf(delay)].count--
+}
+
+// followShortest sets the interval for the shortest lease.
+func (o *outages) followShortest() {
+	for _, class := range &o.leases {
+		if class.count > 0 {
+			o.shortest, o.interval = class.shortest, min(max(class.shortest/looksPerLease, minLookInterval), maxLookInterval)
+			return
+		}
+	}
 }
 
 // stopLooking is called when no lease is left.
@@ -78,12 +121,13 @@ func (o *outages) stopLooking() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.interval = 0
+	clear(o.leases[:])
 	o.scheduleLook()
 }
 
 func (o *outages) beginLooking() {
 	o.lookedAt = time.Since(o.monotonicZero)
-	o.movedAt = o.lookedAt
+	o.movedAt, o.heardAt, o.askedAt = o.lookedAt, o.lookedAt, 0
 	o.scheduleLook()
 }
 
@@ -102,6 +146,7 @@ func (o *outages) scheduleLook() {
 				o.mu.Lock()
 				defer o.mu.Unlock()
 				o.look()
+				o.followShortest()
 				o.scheduleLook()
 			}
 		})
@@ -114,14 +159,18 @@ func (o *outages) look() {
 		return
 	}
 	now, p := time.Since(o.monotonicZero), o.progress()
-	if gap := now - o.lookedAt; gap > 2*o.interval {
-		o.lost, o.movedAt = o.lost+gap, o.movedAt+gap-o.interval
-		o.noteEnd(now, gap)
+	if pause := now - o.lookedAt; pause > 2*o.interval {
+		o.lost, o.movedAt = o.lost+pause, o.movedAt+pause-o.interval
+		if o.askedAt > 0 {
+			o.askedAt += pause - o.interval
+		}
+		o.noteEnd(now, pause)
 	}
+	o.lookAtContact(now, p)
 	if p.Applied != o.seen.Applied || p.Applied >= min(o.seen.Last, p.Last) {
 		if stall := now - o.movedAt; stall > minStall {
 			o.lost += stall
-			o.noteEnd(now, stall)
+			o.noteEnd(now, 0)
 		}
 		o.movedAt = now
 	}
@@ -135,25 +184,61 @@ func (o *outages) look() {
 	o.seen, o.lookedAt = p, now
 }
 
+// lookAtContact records a gap in the leader's contact with a majority when it ends, and sends the
+// heartbeats that reveal one.
+func (o *outages) lookAtContact(now time.Duration, p private.Progress) {
+	switch {
+	case p.Contact.IsZero() || !p.Contact.Equal(o.seen.Contact):
+		if o.isAnswerOverdue(now, p) {
+			gap := now - o.askedAt
+			o.lost, o.movedAt = o.lost+gap, min(o.movedAt+gap, now) // The gap is no stall as well.
+			o.noteEnd(now, now-o.heardAt)                           // It may have begun before the heartbeats.
+		}
+		o.heardAt, o.askedAt = now, 0
+	case o.askedAt == 0 && now-o.heardAt >= o.shortest/looksPerLease:
+		o.askedAt = now
+		o.sendHeartbeats()
+	case o.askedAt > 0 && now-o.askedAt > 2*p.RoundTrip:
+		o.sendHeartbeats() // The earlier ones may be lost.
+	}
+}
+
+func (o *outages) isAnswerOverdue(now time.Duration, p private.Progress) bool {
+	return o.askedAt > 0 && now-o.askedAt > minGap+2*max(p.RoundTrip, o.seen.RoundTrip)+o.interval
+}
+
+// noteEnd records the end of an outage. Its length decides which leases get their whole time again.
 func (o *outages) noteEnd(now, length time.Duration) {
-	for class := range bits.Len64(uint64(length)) + 1 {
+	for class := range classOf(length) + 1 {
 		o.endedAt[class] = now
 	}
 }
 
 // postpone moves the end of a due lease by the outages since its renewal, and reports whether it is
-// then no longer due. While an outage may be going on, it moves the end to the next look.
-func (o *outages) postpone(lease *scheduledTimer) bool {
+// then no longer due. While an outage may be going on, it moves the end by up to one look.
+//
+// last is the index at which the log ended when the lease was found due. Until that entry is
+// applied, a stall may be going on. Later entries don't count, or a busy log would keep the lease.
+func (o *outages) postpone(lease *scheduledTimer, last uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.look()
 	now, delay := o.lookedAt, min(lease.timer.Delay, maxTimerDelay)
 	// An outage may have begun before the renewal, and never gives more than the whole time.
 	withLostTime := min(lease.notBefore+o.lost-lease.lostBefore, o.endedAt[0]+delay)
-	lease.notBefore = max(lease.notBefore, withLostTime, o.endedAt[bits.Len64(uint64(delay/partForWholeTime))]+delay)
+	lease.notBefore = max(lease.notBefore, withLostTime, o.endedAt[classOf(delay/partForWholeTime)]+delay)
 	lease.lostBefore = o.lost
-	if o.resumeAt > 0 || now-o.movedAt > o.interval {
-		lease.notBefore = max(lease.notBefore, now+o.interval)
+	if lease.notBefore > now {
+		lease.awaitedIndex = 0
+		return true
+	}
+	wait := o.interval
+	if lease.awaitedIndex == 0 {
+		lease.awaitedIndex, wait = last, minLookInterval // Usually the commit is about to arrive.
+	}
+	lease.awaitedIndex = min(lease.awaitedIndex, last) // Another leader may have shortened the log.
+	if o.resumeAt > 0 || o.isAnswerOverdue(now, o.seen) || o.seen.Applied < lease.awaitedIndex {
+		lease.notBefore = now + wait
 	}
 	return lease.notBefore > now
 }

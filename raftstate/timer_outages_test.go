@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 )
 
@@ -29,7 +30,15 @@ func TestLeaseEnds(t *testing.T) {
 			time.Sleep(ttl/2 - 100*time.Millisecond)
 			c.outage(5 * time.Second)
 		}, true},
-		"after a stalled state machine": {func(c *cluster[board]) { mustCall(c, c.leader(0), stall{ttl / 5}) }, true},
+		"after a transfer to a follower that was cut off": {func(c *cluster[board]) {
+			leader := c.leader(0)
+			target := c.address((leader + 1) % 3)
+			c.network.Isolate(target)
+			time.Sleep(3500 * time.Millisecond)
+			c.network.Heal()
+			time.Sleep(time.Second)
+			must(c.t, c.at(leader).Node.LeadershipTransferToServer(raft.ServerID(target), target).Error())
+		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
@@ -47,6 +56,94 @@ func TestLeaseEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+// wantEnd checks when a silent lease has ended.
+func wantEnd(c *cluster[board], name string, earliest time.Time, slack time.Duration) {
+	c.t.Helper()
+	time.Sleep(time.Minute)
+	ended, _ := c.read(0).Ended.Get(name)
+	if late := ended.Sub(earliest); late < 0 || late > slack {
+		c.t.Errorf("the lease has ended %v late, want 0 to %v", late, slack)
+	}
+}
+
+// The leader stays in office, because its own timeout is longer than the cut.
+func TestLeaseOutlastsACutWithoutAnElection(t *testing.T) {
+	const ttl, cut = 2 * time.Second, time.Second
+	for _, begin := range []time.Duration{100 * time.Millisecond, ttl - cut - time.Millisecond, ttl - cut/2} {
+		runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+			for i := range 3 {
+				c.kill(i)
+			}
+			c.timeout = 20 * time.Second // Regular heartbeats are too rare to show the cut.
+			for i := range 3 {
+				c.start(i)
+			}
+			time.Sleep(2 * time.Minute)
+			leader := c.leader(0)
+			term := c.at(leader).Node.CurrentTerm()
+			mustCall(c, leader, hold{Name: "a", For: ttl})
+			time.Sleep(begin)
+			c.network.Stall(c.address(leader))
+			time.Sleep(cut)
+			c.network.Resume(c.address(leader))
+			wantEnd(c, "a", time.Now().Add(ttl), ttl/4)
+			wantEnd(c, "b", mustCall(c, leader, hold{Name: "b", For: ttl}).Add(ttl), ttl/4)
+			same(t, c.at(leader).Node.CurrentTerm(), term)
+		})
+	}
+}
+
+func TestStallsAddOnlyTheirLengthToALease(t *testing.T) {
+	const ttl, length = 10 * time.Second, 2 * time.Second
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		leader := c.leader(0)
+		from := mustCall(c, leader, hold{Name: "a", For: ttl})
+		for range 2 {
+			time.Sleep(1500 * time.Millisecond)
+			mustCall(c, leader, stall{length})
+		}
+		wantEnd(c, "a", from.Add(ttl+2*(length-maxLookInterval)), 6*maxLookInterval)
+	})
+}
+
+// With distant followers and a busy writer, some entry is always on its way.
+func TestLeaseEndsWhileCommitsAreInFlight(t *testing.T) {
+	const ttl, trip = time.Second, 300 * time.Millisecond
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		c.network.SetLatency(trip/2, trip/2+3*time.Millisecond)
+		time.Sleep(5 * time.Second)
+		leader := c.leader(0)
+		go func() {
+			for range 200 {
+				_, _ = Call(t.Context(), c.at(leader), letGo{"other"})
+			}
+		}()
+		names, from := []string{"a", "b", "c", "d", "e"}, map[string]time.Time{}
+		for _, name := range names {
+			from[name] = mustCall(c, leader, hold{Name: name, For: ttl})
+			time.Sleep(2234 * time.Millisecond)
+		}
+		for _, name := range names {
+			wantEnd(c, name, from[name].Add(ttl), 4*trip)
+		}
+	})
+}
+
+func TestLooksFollowTheShortestLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := emptyFSM(boardMachine)
+		o := &f.schedule.outages
+		defer o.stopLooking()
+		o.start(func() private.Progress { return private.Progress{} }, nil)
+		f.call(hold{Name: "long", For: time.Hour})
+		f.call(hold{Name: "short", For: time.Second})
+		same(t, o.interval, time.Second/looksPerLease)
+		f.call(letGo{"short"})
+		synctest.Sleep(time.Second)
+		same(t, o.interval, maxLookInterval)
+	})
 }
 
 func TestLeasesAndTimersShareTheirNames(t *testing.T) {
@@ -80,7 +177,7 @@ func TestPauseOfTheProcessPostponesALease(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o := &outages{monotonicZero: time.Now()}
 			defer o.stopLooking()
-			o.start(func() private.Progress { return private.Progress{} })
+			o.start(func() private.Progress { return private.Progress{} }, nil)
 			lease := newScheduledTimer(leasePrefix+"a", &timer{Delay: ttl}, 0, arrival{})
 			o.addLease(ttl)
 			synctest.Sleep(10 * time.Second)
@@ -88,7 +185,7 @@ func TestPauseOfTheProcessPostponesALease(t *testing.T) {
 			time.Sleep(pause)
 			o.next.Reset(0)
 			time.Sleep(ttl - 10*time.Second - pause)
-			if isPostponed := o.postpone(lease); isPostponed != (pause > 0) || lease.notBefore != want {
+			if isPostponed := o.postpone(lease, 0); isPostponed != (pause > 0) || lease.notBefore != want {
 				t.Errorf("after a pause of %v the lease ends at %v, want %v", pause, lease.notBefore, want)
 			}
 		})

@@ -152,6 +152,7 @@ func (s *schedule) remove(old *scheduledTimer) {
 	}
 	if old.isLease {
 		s.numLeases--
+		s.outages.removeLease(old.timer.Delay)
 	}
 	// A timer is in no queue while the leader fires it.
 	if old.heapIndex != notQueued {

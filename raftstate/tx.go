@@ -80,12 +80,13 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 // applied once d has passed since the last renewal, and never earlier, whatever any wall clock
 // shows.
 //
-// Time in which no client could renew does not end a lease. After an election, a lost quorum, a
-// full disk or a restart of the cluster, each lease has its whole d again. The same holds if the
-// leader's process pauses for an eighth of d, or if entries stay unapplied for that long and over a
-// second. A shorter pause or stall adds only its own length, so that hiccups keep no lease for ever.
-// Servers look for all this sixteen times during d, and at least every 250 ms, so a lease may end
-// that much later.
+// Time in which no client could renew does not end a lease. After an election, a full disk or a
+// restart of the cluster, each lease has its whole d again. The same holds if the leader's process
+// pauses, or the leader reaches no majority, for an eighth of d. A shorter pause or gap adds only
+// its own length, so that hiccups keep no lease for ever. So does any stall of the disks or the
+// state machine in which no entry is applied for over a second. Servers look for all this sixteen
+// times during d, and at least every 250 ms, so a lease may end that much later. The leader also
+// sends heartbeats at least sixteen times during d, even in an idle group.
 //
 // A transfer of the leadership adds no time, but a server that has loaded the lease from its log or
 // a snapshot counts d from then.
