@@ -13,8 +13,8 @@ import (
 //
 // While there are leases, each server looks at its node regularly. The node counts the elections,
 // and the commands that it has refused for lack of space. A look that comes late reveals a pause of
-// the process, and entries that stay unapplied reveal a stalled disk or state machine. Followers look
-// too, because the leadership may be transferred to them.
+// the process, and entries that stay unapplied reveal a stalled disk or state machine. Followers
+// look too, because the leadership may be transferred to them.
 //
 // A short loss of the quorum ends in no election, and may fall between two regular heartbeats. So a
 // leader that has not heard from a majority for a sixteenth of the shortest lease sends heartbeats.
@@ -31,12 +31,12 @@ const (
 	// minStall is how long entries must stay unapplied for an outage. A commit far away is no outage.
 	minStall = time.Second
 
-	// minGap is how late a majority's answer must be for an outage, beyond two round trips and a look.
+	// minGap is how late a majority's answer may be, beyond two round trips and a look.
 	minGap = 100 * time.Millisecond
 
 	// A pause or a gap that lasts for this part of a lease gives the lease its whole time again. A
-	// shorter one adds only its own length, or else hiccups would keep a long lease for ever. So does
-	// any stall, because a service's own slow commands may cause stalls all the time.
+	// shorter one adds only its own length, or else hiccups would keep a long lease for ever. So
+	// does any stall, because a service's own slow commands may cause stalls all the time.
 	partForWholeTime = 8
 )
 

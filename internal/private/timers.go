@@ -29,8 +29,8 @@ type Progress struct {
 	// command that is refused while the cluster has no space for any.
 	Interruptions uint64
 
-	// Contact is the leader's last contact with a majority, and RoundTrip is the least time that this
-	// majority needs to answer. Both are zero on a follower and on a sole voter.
+	// Contact is the leader's last contact with a majority, and RoundTrip is the least time that
+	// this majority needs to answer. Both are zero on a follower and on a sole voter.
 	Contact   time.Time
 	RoundTrip time.Duration
 
