@@ -8,7 +8,7 @@ import (
 )
 
 // A Tx is all that a command knows of the world. It is valid until Apply returns. A test that calls
-// Apply directly can pass a Tx of its own, on which After and Cancel do nothing.
+// Apply directly can pass a Tx of its own, on which After, Lease and Cancel do nothing.
 type Tx struct {
 	// Index is the index of the command's log entry. It rises from command to command, also across
 	// a restore or a recovery, so it can serve as an ID or a fencing token. It has the limits of
@@ -37,8 +37,9 @@ type Tx struct {
 const maxTimerSize = 64 << 10
 
 // After sets the timer with the given name, which applies the command once, after the delay d. It
-// replaces any pending timer of that name. Timers are part of the replicated state: they outlast
-// restarts and changes of the leader, and fire late while there is no leader.
+// replaces any pending timer or lease of that name. Timers are part of the replicated state: they
+// outlast restarts and changes of the leader, and fire late while there is no leader. For something
+// that a client keeps alive, use [Tx.Lease].
 //
 // The leader fires the timer. The time depends on how that server has learned of the timer:
 //
@@ -71,6 +72,32 @@ const maxTimerSize = 64 << 10
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
 func (tx *Tx) After(name string, d time.Duration, command any) {
+	tx.setTimer(userTimerPrefix, leasePrefix, name, d, command)
+}
+
+// Lease is like [Tx.After], for something that a client keeps alive, such as a session. Each call
+// with the same name renews the lease, and replaces its time, even by a shorter one. The command is
+// applied once d has passed since the last renewal, and never earlier, whatever any wall clock
+// shows.
+//
+// Time in which no client could renew does not end a lease. After an election, a full disk or a
+// restart of the cluster, each lease has its whole d again. The same holds if the leader's process
+// pauses, or the leader reaches no majority, for an eighth of d. A shorter pause or gap adds only
+// its own length, so that hiccups keep no lease for ever. So does any stall of the disks or the
+// state machine in which no entry is applied for over a second. Servers look for all this sixteen
+// times during d, and at least every 250 ms, so a lease may end that much later. The leader also
+// sends heartbeats at least sixteen times during d, even in an idle group.
+//
+// A transfer of the leadership adds no time, but a server that has loaded the lease from its log or
+// a snapshot counts d from then.
+//
+// A service that is released must take Lease up in a new version, which bars its older binaries.
+func (tx *Tx) Lease(name string, d time.Duration, command any) {
+	tx.setTimer(leasePrefix, userTimerPrefix, name, d, command)
+}
+
+// setTimer sets a timer of one kind, and cancels that of the other kind with the same name.
+func (tx *Tx) setTimer(prefix, otherPrefix, name string, d time.Duration, command any) {
 	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog == nil {
 		return
@@ -87,14 +114,14 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 		tx.timerErr = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
 		return
 	}
-	tx.timerChanges = append(tx.timerChanges, timerChange{userTimerPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
+	tx.timerChanges = append(tx.timerChanges, timerChange{name: otherPrefix + name}, timerChange{prefix + name, newTimer(tx.Index, tx.Time, d, body)})
 }
 
-// Cancel stops the timer with the given name, if that timer is pending.
+// Cancel stops the timer or lease with the given name, if that is pending.
 func (tx *Tx) Cancel(name string) {
 	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog != nil {
-		tx.timerChanges = append(tx.timerChanges, timerChange{name: userTimerPrefix + name})
+		tx.timerChanges = append(tx.timerChanges, timerChange{name: userTimerPrefix + name}, timerChange{name: leasePrefix + name})
 	}
 }
 
