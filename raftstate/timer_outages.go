@@ -2,6 +2,7 @@ package raftstate
 
 import (
 	"math/bits"
+	"slices"
 	"sync"
 	"time"
 	"weak"
@@ -60,9 +61,12 @@ type outages struct {
 	askedAt  time.Duration // The first look since then that has sent heartbeats, or 0.
 	resumeAt uint64        // The entry that ends the present interruption once it is applied, or 0.
 
-	lost    time.Duration     // The sum of all pauses, gaps and stalls.
-	endedAt [64]time.Duration // The end of the last outage, by the bit length of its least duration.
+	lost  time.Duration // The sum of all pauses, gaps and stalls.
+	ended []outage      // The outages that are longer than each later one, oldest first.
 }
+
+// An outage has a length that decides which leases get their whole time again.
+type outage struct{ end, length time.Duration }
 
 // A leaseClass counts leases whose times differ by less than a factor of two.
 type leaseClass struct {
@@ -192,7 +196,7 @@ func (o *outages) lookAtContact(now time.Duration, p private.Progress) {
 		if o.isAnswerOverdue(now, p) {
 			gap := now - o.askedAt
 			o.lost, o.movedAt = o.lost+gap, min(o.movedAt+gap, now) // The gap is no stall as well.
-			o.noteEnd(now, now-o.heardAt)                           // It may have begun before the heartbeats.
+			o.noteEnd(now, gap)
 		}
 		o.heardAt, o.askedAt = now, 0
 	case o.askedAt == 0 && now-o.heardAt >= o.shortest/looksPerLease:
@@ -207,11 +211,20 @@ func (o *outages) isAnswerOverdue(now time.Duration, p private.Progress) bool {
 	return o.askedAt > 0 && now-o.askedAt > minGap+2*max(p.RoundTrip, o.seen.RoundTrip)+o.interval
 }
 
-// noteEnd records the end of an outage. Its length decides which leases get their whole time again.
+// noteEnd records the end of an outage.
 func (o *outages) noteEnd(now, length time.Duration) {
-	for class := range classOf(length) + 1 {
-		o.endedAt[class] = now
+	o.ended = slices.DeleteFunc(o.ended, func(earlier outage) bool { return earlier.length <= length })
+	o.ended = append(o.ended, outage{now, length})
+}
+
+// lastEnd returns the end of the last outage of at least the given length, or 0.
+func (o *outages) lastEnd(length time.Duration) time.Duration {
+	for _, outage := range slices.Backward(o.ended) {
+		if outage.length >= length {
+			return outage.end
+		}
 	}
+	return 0
 }
 
 // postpone moves the end of a due lease by the outages since its renewal, and reports whether it is
@@ -225,8 +238,8 @@ func (o *outages) postpone(lease *scheduledTimer, last uint64) bool {
 	o.look()
 	now, delay := o.lookedAt, min(lease.timer.Delay, maxTimerDelay)
 	// An outage may have begun before the renewal, and never gives more than the whole time.
-	withLostTime := min(lease.notBefore+o.lost-lease.lostBefore, o.endedAt[0]+delay)
-	lease.notBefore = max(lease.notBefore, withLostTime, o.endedAt[classOf(delay/partForWholeTime)]+delay)
+	withLostTime := min(lease.notBefore+o.lost-lease.lostBefore, o.lastEnd(0)+delay)
+	lease.notBefore = max(lease.notBefore, withLostTime, o.lastEnd(delay/partForWholeTime)+delay)
 	lease.lostBefore = o.lost
 	if lease.notBefore > now {
 		lease.awaitedIndex = 0

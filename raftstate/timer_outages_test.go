@@ -68,19 +68,40 @@ func wantEnd(c *cluster[board], name string, earliest time.Time, slack time.Dura
 	}
 }
 
+// makeHeartbeatsRare restarts the cluster with regular heartbeats that are too rare to show a cut.
+func (c *cluster[S]) makeHeartbeatsRare() {
+	for i := range 3 {
+		c.kill(i)
+	}
+	c.timeout = 20 * time.Second
+	for i := range 3 {
+		c.start(i)
+	}
+	time.Sleep(2 * time.Minute)
+}
+
+func TestShortCutsAddOnlyTheirLengthToALease(t *testing.T) {
+	const ttl, cut = 8 * time.Second, 700 * time.Millisecond
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		c.makeHeartbeatsRare()
+		leader := c.leader(0)
+		from := mustCall(c, leader, hold{Name: "a", For: ttl})
+		for range 3 {
+			time.Sleep(1700 * time.Millisecond)
+			c.network.Stall(c.address(leader))
+			time.Sleep(cut)
+			c.network.Resume(c.address(leader))
+		}
+		wantEnd(c, "a", from.Add(ttl), 3*(cut+maxLookInterval))
+	})
+}
+
 // The leader stays in office, because its own timeout is longer than the cut.
 func TestLeaseOutlastsACutWithoutAnElection(t *testing.T) {
 	const ttl, cut = 2 * time.Second, time.Second
 	for _, begin := range []time.Duration{100 * time.Millisecond, ttl - cut - time.Millisecond, ttl - cut/2} {
 		runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
-			for i := range 3 {
-				c.kill(i)
-			}
-			c.timeout = 20 * time.Second // Regular heartbeats are too rare to show the cut.
-			for i := range 3 {
-				c.start(i)
-			}
-			time.Sleep(2 * time.Minute)
+			c.makeHeartbeatsRare()
 			leader := c.leader(0)
 			term := c.at(leader).Node.CurrentTerm()
 			mustCall(c, leader, hold{Name: "a", For: ttl})
