@@ -67,6 +67,7 @@ type snapshotTakenEvent struct {
 
 	isRaised    bool // id lies beyond the log; see with_tokens.go
 	mayBeStored bool // the store may have that snapshot, even if err is set
+	isEmpty     bool // the raised snapshot has no bytes
 }
 
 // storeSurveyedEvent reports what a custom store has before a snapshot is taken.
@@ -267,6 +268,9 @@ func (t *snapshotTaker) store(e fsmSnapshotEvent, config configEntry, isHurried 
 	earlierCompleteID := ""
 	if e.id == t.log.snapshotEnd {
 		earlierCompleteID = base
+	}
+	if !raisedAt.IsZero() && !env.isLogInMemory() {
+		e.state = lastingState{e.state}
 	}
 	var before storeSurvey
 	if s := t.surveyed; s != nil {

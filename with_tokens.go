@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -49,7 +50,7 @@ type indexRaise struct {
 	retryAt time.Time
 	backoff pacing.Backoff
 
-	isFutile bool // the store does not keep its snapshots, so the log must stay
+	isFutile bool // no snapshot can stand in for the log, so that must stay
 }
 
 // raiseCommitPatience is how long an attempt waits for the leader's last entries to commit.
@@ -57,7 +58,7 @@ const raiseCommitPatience = 10 * time.Second
 
 var (
 	errRaiseUncommitted = errors.New("the last entries do not commit")
-	errSnapshotNotKept  = errors.New("the snapshot store has not kept the snapshot")
+	errSnapshotNotKept  = errors.New("the snapshot can't replace the log")
 )
 
 // lastRecovery returns the index of the last entry after the log's base that recoverInLog has
@@ -81,6 +82,8 @@ func (n *node) beginRaise() {
 	r.recoveredAt = lastRecovery(&n.log, &n.configs)
 	if n.owesRaise() {
 		r.isFirst, r.heldSince = true, n.now
+	} else if r.recoveredAt > 0 {
+		n.logger.Warn("serving on indexes that may have been used before the recovery, because snapshots are off or can't replace the log")
 	}
 }
 
@@ -98,8 +101,15 @@ func (n *node) endRaise() {
 
 // owesRaise reports whether this node leads on indexes that lost servers may have used.
 func (n *node) owesRaise() bool {
-	return n.raise.recoveredAt > n.log.snapshotEnd.index && !n.raise.isFutile &&
-		!n.livesOnLog() && !n.losesSnapshotsBeforeLog()
+	return n.raise.recoveredAt > n.log.snapshotEnd.index && !n.raise.isFutile && !n.mustKeepLog()
+}
+
+// mustKeepLog reports whether the settings or the stores rule a raise out, which deletes the log.
+func (n *node) mustKeepLog() bool {
+	_, areSnapshotsInMemory := n.snaps.(*InmemSnapshotStore)
+	conf := n.conf()
+	areOff := conf.SnapshotThreshold >= offSnapshotThreshold || conf.SnapshotInterval >= offSnapshotInterval
+	return areSnapshotsInMemory && !n.isLogInMemory() || areOff && n.mayHaveStubSnapshot()
 }
 
 // With either of these settings, a service has turned its snapshots off in practice.
@@ -108,20 +118,24 @@ const (
 	offSnapshotInterval  = 30 * 24 * time.Hour
 )
 
-// livesOnLog reports whether the service has turned snapshots off, and all its data is in the log.
-// Its FSM's Snapshot may then be a stub, so a raise could erase the state.
-func (n *node) livesOnLog() bool {
-	conf := n.conf()
-	isOff := conf.SnapshotThreshold >= offSnapshotThreshold || conf.SnapshotInterval >= offSnapshotInterval
-	return isOff && n.log.hasCommands && n.historyGuard.persistent.hasNoDataAt(n.log.snapshotEnd)
+// mayHaveStubSnapshot reports whether the service has never depended on a snapshot.
+func (n *node) mayHaveStubSnapshot() bool {
+	return n.historyGuard.persistent.hasNoDataAt(n.log.snapshotEnd)
 }
 
-// losesSnapshotsBeforeLog reports whether the snapshots are in memory, and the log may not be.
-// A restart then needs that log, which a raise would delete.
-func (s *shared) losesSnapshotsBeforeLog() bool {
-	_, areSnapshotsInMemory := s.snaps.(*InmemSnapshotStore)
-	_, isLogInMemory := s.logs.(*InmemStore)
-	return areSnapshotsInMemory && !isLogInMemory
+func (s *shared) isLogInMemory() bool {
+	_, ok := s.logs.(*InmemStore)
+	return ok
+}
+
+// lastingState refuses a sink in memory, which shows what a wrapper of the store hides.
+type lastingState struct{ FSMSnapshot }
+
+func (s lastingState) Persist(sink SnapshotSink) error {
+	if _, ok := sink.(*InmemSnapshotSink); ok {
+		return fmt.Errorf("%w: it would be kept in memory only", errSnapshotNotKept)
+	}
+	return s.FSMSnapshot.Persist(sink)
 }
 
 func (r *indexRaise) holds() bool     { return !r.heldSince.IsZero() }
@@ -204,13 +218,16 @@ func (n *node) raiseSnapshot(end entryID) (id entryID, dueAt time.Time) {
 // is about to be deleted, so the store must really have it.
 func (s *shared) checkRaised(e *snapshotTakenEvent, dueAt time.Time) {
 	listed, err := listWithRetries(s.snaps, s.stopping)
-	isListed := len(snapshotsEndingAt(listed, e.id)) > 0
-	e.mayBeStored = isListed || err != nil || e.err == nil
-	if e.err == nil && !isListed && err == nil { // a store may hide a snapshot while it merges it
-		if _, state, err := openSnapshot(s.snaps, e.snapshot); err != nil {
-			e.err = fmt.Errorf("%w: %w", errSnapshotNotKept, err)
-		} else {
-			_ = state.Close() // nothing was read
+	found := snapshotsEndingAt(listed, e.id)
+	e.mayBeStored = len(found) > 0 || err != nil || e.err == nil
+	// A store may hide a snapshot while it merges it, and need not list its size.
+	if e.err == nil && (len(found) == 0 || found[0].Size == 0) {
+		if _, state, openErr := openSnapshot(s.snaps, e.snapshot); openErr == nil {
+			_, readErr := io.ReadFull(state, make([]byte, 1))
+			e.isEmpty = readErr == io.EOF
+			_ = state.Close() // a store may complain of the unread rest
+		} else if len(found) == 0 && err == nil {
+			e.err = fmt.Errorf("%w, because the store has not kept it: %w", errSnapshotNotKept, openErr)
 		}
 	}
 	if e.err == nil {
@@ -221,12 +238,16 @@ func (s *shared) checkRaised(e *snapshotTakenEvent, dueAt time.Time) {
 // handleRaised takes the result of storing a raised snapshot.
 func (n *node) handleRaised(e snapshotTakenEvent) {
 	r := &n.raise
+	isStub := e.isEmpty && n.mayHaveStubSnapshot()
+	if s, ok := n.snaps.(snapshotRemover); ok && e.err == nil && (isStub || r.storing != e.id) {
+		n.spawnCall(handoff.CallSnapshotWrite, func() { _ = s.remove(e.snapshot) }) // the store logs a failure
+	}
+	if isStub {
+		e.err = fmt.Errorf("%w: it is empty, so the FSM's Persist may be a stub", errSnapshotNotKept)
+	}
 	switch {
 	case r.storing != e.id: // it was given up, and is recorded as dropped
 		r.patience = 2 * n.now.Sub(n.snapshotSchedule.startedAt)
-		if s, ok := n.snaps.(snapshotRemover); ok && e.err == nil {
-			n.spawnCall(handoff.CallSnapshotWrite, func() { _ = s.remove(e.snapshot) }) // the store logs a failure
-		}
 		e.err = errSnapshotHangs
 		n.handleSnapshotTaken(e)
 	case e.err != nil:
@@ -283,7 +304,7 @@ func (n *node) failRaise(err error) {
 		return
 	}
 	if r.err == nil {
-		n.logger.Warn("serving on indexes that may have been used before the recovery, until a snapshot succeeds", "error", err)
+		n.logger.Warn("serving on indexes that may have been used before the recovery, because its snapshot has failed", "error", err)
 	}
 	r.err = fmt.Errorf("the indexes have not been raised since the recovery, so fencing tokens may have gone back: %w", err)
 	pause := r.backoff.Delay(firstReplacement, maxTakePause)

@@ -217,6 +217,14 @@ func TestStartPassesOverARaiseThatWasGivenUp(t *testing.T) {
 // lastingSnapshots hides that the snapshots are in memory, so that a recovery raises the indexes.
 type lastingSnapshots struct{ *raft.InmemSnapshotStore }
 
+func (s lastingSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.InmemSnapshotStore.Create(v, index, term, c, at, trans)
+	if err != nil {
+		return nil, err
+	}
+	return struct{ *raft.InmemSnapshotSink }{sink.(*raft.InmemSnapshotSink)}, nil
+}
+
 // keepIndexes shows a recovered server that its snapshots are in memory, so that it keeps its log.
 func (n *node) keepIndexes() { n.snaps = n.snaps.(lastingSnapshots).InmemSnapshotStore }
 
@@ -224,6 +232,7 @@ func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 	for name, prepare := range map[string]func(*node){
 		"discarded": func(n *node) { n.snaps = raft.NewDiscardSnapshotStore() },
 		"in memory": func(n *node) { n.snaps = raft.NewInmemSnapshotStore() },
+		"wrapped":   func(n *node) { n.snaps = struct{ raft.SnapshotStore }{raft.NewInmemSnapshotStore()} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -242,6 +251,28 @@ func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 	}
 }
 
+// stubSnapshots is a journal whose snapshots are empty.
+type stubSnapshots struct{ *journal }
+
+func (s stubSnapshots) Snapshot() (raft.FSMSnapshot, error) { return s, nil }
+func (stubSnapshots) Persist(sink raft.SnapshotSink) error  { return sink.Close() }
+func (stubSnapshots) Release()                              {}
+
+func TestRaiseKeepsTheLogIfTheSnapshotIsEmpty(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		n, _ := c.recoverLaggard()
+		n.user = func(j *journal) raft.FSM { return stubSnapshots{j} }
+		for _, command := range []string{"b", "c"} {
+			n.start()
+			c.leader().apply(command)
+			n.stop()
+		}
+		if got := n.fsm.list(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("the state is %q", got)
+		}
+	})
+}
+
 // With snapshots turned off, only an earlier one shows that the FSM's Snapshot is no stub.
 func TestRaiseKeepsTheLogOfAServiceWithoutSnapshots(t *testing.T) {
 	byThreshold := func(c *raft.Config) { c.SnapshotThreshold = 1e6 }
@@ -252,7 +283,7 @@ func TestRaiseKeepsTheLogOfAServiceWithoutSnapshots(t *testing.T) {
 		"by threshold":    {turnOff: byThreshold, hasCommand: true},
 		"by interval":     {turnOff: func(c *raft.Config) { c.SnapshotInterval = 30 * 24 * time.Hour }, hasCommand: true},
 		"with a snapshot": {turnOff: byThreshold, hasCommand: true, hasSnapshot: true, isRaised: true},
-		"without data":    {turnOff: byThreshold, isRaised: true},
+		"without data":    {turnOff: byThreshold},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{size: 1, config: tt.turnOff}, func(t *testing.T, c *cluster) {
@@ -274,9 +305,6 @@ func TestRaiseKeepsTheLogOfAServiceWithoutSnapshots(t *testing.T) {
 				}
 				if got := isRaisedByRecovery(); got != tt.isRaised {
 					t.Errorf("raised: %v, want %v", got, tt.isRaised)
-				}
-				if !tt.hasCommand && isRaisedByRecovery() {
-					t.Error("a snapshot without data has let the next recovery delete the log")
 				}
 			})
 		})
