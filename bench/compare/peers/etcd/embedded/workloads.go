@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -71,15 +71,12 @@ func (o options) evenKeys(n int) func(int) string {
 	return func(i int) string { return key(i * o.rows / n &^ 1) }
 }
 
-// value returns 113 bytes that start with a stamp, which is usually the time since epoch.
-func value(stamp time.Duration) string {
-	var v [113]byte
-	binary.BigEndian.PutUint64(v[:], uint64(stamp))
-	return string(v[:])
-}
+// value returns 113 digits that begin with a stamp, which is usually the time since epoch.
+func value(stamp time.Duration) string { return fmt.Sprintf("%020d%093d", int64(stamp), 0) }
 
 func stampOf[T string | []byte](value T) time.Duration {
-	return time.Duration(binary.BigEndian.Uint64([]byte(value[:8])))
+	stamp, _ := strconv.ParseInt(string(value[:20]), 10, 64) // all values come from value
+	return time.Duration(stamp)
 }
 
 const batch = 1000 // A large transaction has this many keys.
