@@ -127,13 +127,17 @@ func (d *drive) hasLog() bool {
 func (d *drive) hasNothingToProtect() bool {
 	admission, _ := d.store.Get([]byte("Admission")) // an error means that the key is missing
 	snapshots, _ := d.snaps.List()
+	if len(admission) > 0 || len(snapshots) > 0 {
+		return false
+	}
+	first, _ := d.store.FirstIndex() // a recovery skips too many indexes to count from 1
 	last, _ := d.store.LastIndex()
-	for i := uint64(1); i <= last; i++ {
+	for i := first; i <= last; i++ {
 		if e := new(raft.Log); d.store.GetLog(i, e) == nil && e.Type == raft.LogCommand {
 			return false
 		}
 	}
-	return len(admission) == 0 && len(snapshots) == 0
+	return true
 }
 
 // maxLatency is the longest time for which a message travels.
