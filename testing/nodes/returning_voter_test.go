@@ -171,6 +171,7 @@ func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 				if left.Store(1000); i%2 == 0 {
 					former.start()
 				}
+				c.converge(survivor, former) // for a moment both have only the recovery's snapshot
 				c.expect("common", "new")
 			})
 		})
