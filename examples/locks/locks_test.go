@@ -345,6 +345,21 @@ func TestOutageEndsWatchesButNoLease(t *testing.T) {
 	})
 }
 
+func TestOnlyTheLeaderReports(t *testing.T) {
+	var output strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&output)
+	inService(t, func(s *service) {
+		for _, replica := range s.replicas {
+			go lead(s.Context(), replica)
+		}
+		time.Sleep(25 * time.Second)
+	})
+	if reports := strings.Count(output.String(), "0 locks are held"); reports != 3 {
+		t.Errorf("got %d reports in 25 seconds, want 3", reports)
+	}
+}
+
 func TestWatchesDoNotHoldUpAShutdown(t *testing.T) {
 	inService(t, func(s *service) {
 		poll, lines := s.start("GET /locks/door?while=0"), s.watch("/watch/keys/")
