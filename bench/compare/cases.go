@@ -24,11 +24,9 @@ func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column
 // A workload holds the flags that are passed to every entrant of a case. If a field is zero, the
 // benchmark program uses its default for that flag.
 type workload struct {
-	name                                                      string
-	nodes, processes, groups, clients, writers, size, entries int
-
-	rate, state, speedup          int
-	delay, snapshots, least, most time.Duration
+	name                                                          string
+	nodes, processes, groups, clients, writers, size, rate, state int
+	delay, snapshots, least, most                                 time.Duration
 }
 
 // An entrant is one competitor in a benchmark: a program in peers/ with a choice of store,
@@ -53,9 +51,9 @@ func (c testCase) measurement(e entrant) measurement {
 	}{
 		{"store", e.store}, {"transport", e.transport}, {"method", e.method},
 		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
-		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
+		{"writers", w.writers}, {"size", w.size},
 		{"rate", w.rate}, {"delay", w.delay}, {"state", w.state}, {"snapshots", w.snapshots}, {"least", w.least},
-		{"most", w.most}, {"speedup", w.speedup},
+		{"most", w.most},
 	} {
 		if f.value != "" && f.value != 0 && f.value != time.Duration(0) {
 			args.WriteString(fmt.Sprintf(" -%s %v", f.name, f.value))
@@ -81,7 +79,6 @@ var (
 	oursBolt     = entrant{peer: "ours", store: "bolt"}
 	oursLMDB     = entrant{peer: "ours", store: "lmdb"}
 	oursMem      = entrant{peer: "ours", store: "mem", transport: "mem"}
-	oursNode     = entrant{peer: "ours", store: "raftnode"}
 	oursShared   = entrant{peer: "ours", store: "shared"}
 )
 
@@ -94,8 +91,7 @@ const (
 // baseline program peers/limit, that program is the first entrant, because the tables show each
 // result as a ratio to the first entrant's result.
 func allCases() []testCase {
-	return slices.Concat(writeCases(), commandCases(), readCases(), arrivalCases(),
-		taskCases(), groupCases(), sizeCases())
+	return slices.Concat(writeCases(), commandCases(), readCases(), delayCases(), groupCases())
 }
 
 // writeCases returns the cases in which clients write to a single cluster.
@@ -108,27 +104,15 @@ func writeCases() []testCase {
 		}
 	}
 	libraries := []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}
-	for _, clients := range []int{1, 16, 64, 256, 1024} {
-		if clients == 16 || clients == 256 {
-			add("write/wal", workload{}, libraries, clients)
-			continue
-		}
+	for _, clients := range []int{1, 64, 1024} {
 		add("write/wal", workload{}, slices.Concat(libraries, []entrant{oursTLS, oursGRPC}), clients)
 		add("write/bolt", workload{}, []entrant{limit, upstreamBolt, oursBolt, oursLMDB}, clients)
 	}
-	add("processes/wal", workload{processes: 3}, libraries, 1, 2, 4, 8, 16, 64, 1024)
-	add("write-4KiB/wal", workload{size: 4 * kib}, libraries, 1, 64)
-	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
-	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
-	add("biglog/wal", workload{entries: 1_000_000}, []entrant{upstreamBolt, upstreamWAL, oursWAL}, 64)
+	add("processes/wal", workload{processes: 3}, []entrant{limit, etcd, oursWAL}, 1, 4)
 	// The baseline, peers/limit, runs only with three nodes, and needs a disk.
-	add("memory/n1", workload{nodes: 1}, []entrant{upstreamMem, oursMem}, 1, 4, 64)
-	add("memory/n3", workload{nodes: 3}, []entrant{upstreamMem, oursMem}, 1, 4, 64)
+	add("memory/n1", workload{nodes: 1}, []entrant{upstreamMem, oursMem}, 1, 4)
+	add("memory/n3", workload{nodes: 3}, []entrant{upstreamMem, oursMem}, 1, 4)
 	add("single/wal", workload{nodes: 1}, []entrant{upstreamWAL, oursWAL}, 1, 4, 64)
-	add("single/bolt", workload{nodes: 1}, []entrant{upstreamBolt, oursBolt}, 1, 4, 64)
-	for _, nodes := range []int{1, 3, 5, 7} {
-		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
-	}
 	return all
 }
 
@@ -163,38 +147,20 @@ func readCases() []testCase {
 		}
 	}
 	add("read/quiet", workload{}, entrants)
-	add("read/processes", workload{processes: 3}, entrants)
 	// The baseline, peers/limit, cannot mix reads with writes.
 	add("read/writers", workload{writers: 16}, entrants[1:])
 	return all
 }
 
-// arrivalCases returns the cases in which clients arrive at a fixed rate: one that every
-// library sustains, between distant nodes, and beside snapshots.
-func arrivalCases() []testCase {
-	all := []testCase{{"steady", "r300", workload{name: "write", rate: 300}, []entrant{limit, upstreamBolt, oursBolt}}}
-	for _, rate := range []int{1000, 10_000} {
-		w := workload{name: "write", processes: 3, rate: rate, delay: 15 * time.Millisecond}
-		all = append(all, testCase{"distance", fmt.Sprintf("r%d", rate), w, []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}})
-	}
-	without := workload{name: "write", processes: 3, rate: 2000, state: 256 * mib, least: 30 * time.Second}
-	with := without
-	with.snapshots = 10 * time.Second
-	entrants := []entrant{upstreamBolt, upstreamWAL, oursBolt, oursWAL}
+// delayCases returns the cases that measure how long a write takes: between distant nodes, beside
+// snapshots, and after the leader's death.
+func delayCases() []testCase {
+	distant := workload{name: "write", processes: 3, rate: 1000, delay: 15 * time.Millisecond}
 	large := workload{name: "write", processes: 3, size: 1000, rate: 1000, state: 2e9, snapshots: 30 * time.Second, least: 100 * time.Second}
-	return append(all, testCase{"snapshots", "without", without, entrants}, testCase{"snapshots", "with", with, entrants},
-		testCase{"snapshots", "2GB", large, []entrant{upstreamBolt, upstreamWAL, oursWAL}})
-}
-
-// taskCases returns the cases without clients: recoveries from failures, and an idle cluster.
-func taskCases() []testCase {
-	entrants := []entrant{upstreamBolt, oursBolt, oursWAL}
 	return []testCase{
-		{"catchup", "", workload{name: "catchup", entries: 200_000}, entrants},
-		{"snapshot", "", workload{name: "snapshot", size: 256 * mib}, []entrant{upstreamBolt, oursBolt}},
-		{"restart", "", workload{name: "restart", nodes: 1, entries: 500_000}, entrants},
-		{"kill", "", workload{name: "kill", processes: 3}, entrants},
-		{"idle", "", workload{name: "idle"}, entrants},
+		{"distance", "r1000", distant, []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}},
+		{"snapshots", "2GB", large, []entrant{upstreamBolt, oursWAL}},
+		{"kill", "", workload{name: "kill", processes: 3}, []entrant{upstreamBolt, oursBolt, oursWAL}},
 	}
 }
 
@@ -219,35 +185,13 @@ func groupCases() []testCase {
 	return all
 }
 
-// sizeCases returns the cases in which each library schedules the snapshots of a large state by
-// itself.
-func sizeCases() []testCase {
-	small := workload{name: "sizes", processes: 3, size: 1000, rate: 1000, state: 200e6}
-	large := small
-	large.state = 2e9
-	entrants := []entrant{upstreamBolt, oursNode}
-	return []testCase{{"sizes", "200MB", small, entrants}, {"sizes", "2GB", large, entrants}}
-}
-
-// isSizes reports whether the workload is that of sizeCases.
-func (w workload) isSizes() bool { return w.name == "sizes" }
-
 // isLarge reports whether the workload needs minutes and gigabytes.
-func (w workload) isLarge() bool { return w.isSizes() || w.state >= 1e9 }
+func (w workload) isLarge() bool { return w.state >= 1e9 }
 
 // shortened returns the workload with less data and fewer groups, for a quick check that the
 // benchmark works.
 func (w workload) shortened() workload {
-	if w.isSizes() {
-		// A snapshot needs 8,192 entries, however small the state is.
-		w.state, w.size, w.rate, w.speedup = w.state/1000, 100, 10, 1200
-		return w
-	}
-	w.entries /= 100
-	w.groups = min(w.groups, 10)
-	w.rate, w.state, w.snapshots, w.least = w.rate/10, min(w.state/256, mib), w.snapshots/100, w.least/100
-	if w.name == "snapshot" {
-		w.size /= 64
-	}
+	w.groups, w.rate = min(w.groups, 10), w.rate/10
+	w.state, w.snapshots, w.least = min(w.state, mib), w.snapshots/100, w.least/100
 	return w
 }

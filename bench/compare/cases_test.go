@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -17,13 +18,13 @@ func TestCasesAreDistinct(t *testing.T) {
 	}
 }
 
-// The baseline program peers/limit takes part in every case in which three nodes write to an empty
-// log, and in every read-only case. The baseline is the first entrant, so that the tables show the
+// The baseline program peers/limit takes part in every case in which three nodes write without
+// snapshots, and in every read-only case. The baseline is the first entrant, so that the tables show the
 // other results as fractions of the baseline's result.
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load
-		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.entries == 0 && w.writers == 0 && w.state == 0
+		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.writers == 0 && w.state == 0
 		if got := c.entrants[0] == limit; got != want {
 			t.Errorf("%s has the entrants %v; the limit should be the first: %t", c.name(), c.entrants, want)
 		}
@@ -55,24 +56,17 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// The cases sizes/ run only if -run asks for them, and then with the factor of -speedup.
-func TestSizesRunOnlyOnRequest(t *testing.T) {
-	for args, want := range map[string]string{
-		"": "", "-short": "", "-list": "200MB×1 2GB×1 ", "-run sizes/2GB -speedup 8": "2GB×8 ",
-	} {
+// The case snapshots/2GB runs only if -run asks for it.
+func TestLargeCaseRunsOnlyOnRequest(t *testing.T) {
+	for args, want := range map[string]bool{"": false, "-short": false, "-list": true, "-run snapshots/2GB": true} {
 		o, err := parse(strings.Fields(args), io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
 		cases, err := o.cases()
-		got := ""
-		for _, c := range cases {
-			if c.load.isSizes() {
-				got += fmt.Sprintf("%s×%d ", c.column, c.load.speedup)
-			}
-		}
+		got := slices.ContainsFunc(cases, func(c testCase) bool { return c.name() == "snapshots/2GB" })
 		if err != nil || got != want {
-			t.Errorf("%q selects %q with the error %v, want %q", args, got, err, want)
+			t.Errorf("%q selects the case: %t, with the error %v; want %t", args, got, err, want)
 		}
 	}
 }
@@ -110,7 +104,7 @@ func TestShortened(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range cases {
-		if c.load.entries > 10_000 || max(c.load.size, c.load.state) > 4*mib || c.load.groups > 10 {
+		if max(c.load.size, c.load.state) > 4*mib || c.load.groups > 10 {
 			t.Errorf("%s still has the large workload %+v", c.name(), c.load)
 		}
 	}

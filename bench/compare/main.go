@@ -3,8 +3,8 @@
 // the results as Markdown tables. It must be started in its own directory.
 //
 //	go run . -list                # the cases and their entrants
-//	go run . -short               # every case but the large ones once, only to check that it works
-//	go run . -out results.jsonl   # five rounds, which take hours; repeat the command to continue
+//	go run . -short               # every case but the large one once, only to check that it works
+//	go run . -out results.jsonl   # five rounds, for an hour; repeat the command to continue
 //	go run . -run '^processes/wal/' -checkout ../../../old -peers ours,old,etcd,limit
 //
 // A peer is a program in the directory peers, and an entrant is a peer with a choice of store or
@@ -16,9 +16,8 @@
 // leader and one follower have flushed it. It knows the number of clients and overwrites a file of
 // fixed size, so no real library can quite reach it.
 //
-// The cases in memory need several gigabytes, and sizes/2GB needs 20 GB of disk. If -speedup is too
-// high for a case of sizes, its writes fall below the planned rate, or its snapshots outlast the
-// checks, and its bytes of snapshots mean little.
+// The cases are those whose figures docs/reference/performance.md shows. Those in memory need several
+// gigabytes, and snapshots/2GB needs 20 GB of disk.
 package main
 
 import (
@@ -80,7 +79,6 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	set.Func("checkout", "add the checkout of this library in `directory` as a peer, named after the directory; may be repeated", o.addCheckout)
 	set.StringVar(&o.of, "of", "", "compare this `peer` or entrant with each other entrant in the table of ratios (default ours)")
 	set.BoolVar(&o.short, "short", false, "only check that the cases work: run one round of 200ms with little data")
-	set.IntVar(&o.speedup, "speedup", 1, "in the cases sizes/, multiply the rate and divide SnapshotInterval by this `factor`")
 	set.IntVar(&o.runs, "runs", 5, "number of rounds")
 	set.DurationVar(&o.time, "time", 5*time.Second, "measured time of each run; the warm-up takes another fifth of it")
 	set.StringVar(&o.dir, "dir", ".bench", "`directory` for the files of the clusters, on the disk that is to be measured")
@@ -120,9 +118,6 @@ func (o *options) complete(set *flag.FlagSet) error {
 	if o.runs < 1 || o.time <= 0 {
 		return fmt.Errorf("-runs is %d and -time is %v, but both must be positive", o.runs, o.time)
 	}
-	if o.speedup < 1 {
-		return fmt.Errorf("-speedup is %d, but it must be positive", o.speedup)
-	}
 	if o.chart != "" && o.tables == "" {
 		return errors.New("-chart draws saved results: pass their file to -tables")
 	}
@@ -145,7 +140,7 @@ func (o options) do(ctx context.Context, stdout, stderr io.Writer) error {
 		if saved, err = loadResults(o.tables); err != nil {
 			return err
 		}
-		o.short, o.speedup, o.checkouts = saved.setting.Short, saved.setting.Speedup, saved.checkouts()
+		o.short, o.checkouts = saved.setting.Short, saved.checkouts()
 	}
 	cases, err := o.cases()
 	if err == nil && o.of != "" {
@@ -196,7 +191,7 @@ func (o options) measure(ctx context.Context, cases []testCase, stdout, stderr i
 
 func (o options) setting() setting {
 	return setting{
-		Time: o.time.String(), Short: o.short, Speedup: o.speedup,
+		Time: o.time.String(), Short: o.short,
 		CPU: processor(), Cores: runtime.NumCPU(), Go: runtime.Version(), OS: runtime.GOOS + "/" + runtime.GOARCH,
 	}
 }

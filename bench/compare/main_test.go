@@ -339,7 +339,6 @@ func TestParse(t *testing.T) {
 		{"-short", true, 1, 200 * time.Millisecond},
 		{"-short -runs 2 -time 1s", true, 2, time.Second},
 		{"-runs 0", false, 0, 0},
-		{"-speedup 0", false, 0, 0},
 		{"file", false, 0, 0},
 		{"-tables", false, 0, 0},
 		{"-tables file", true, 5, 5 * time.Second},
@@ -359,8 +358,7 @@ func TestParse(t *testing.T) {
 // the results of other checkouts of this library, even if the command line has no -checkout flag.
 func TestListAndTables(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results.jsonl")
-	const saved = `{"speedup":8}
-{"round":1,"peer":"ours","args":"-workload sizes -store raftnode -processes 3 -size 1000 -rate 1000 -state 2000000000 -speedup 8","metrics":{"written":3.5,"absence":0}}
+	const saved = `{}
 {"round":1,"peer":"ours","args":"-workload kill -store wal -processes 3","metrics":{"seconds":1}}
 {"round":1,"peer":"old","args":"-workload kill -store wal -processes 3","metrics":{"seconds":4}}
 `
@@ -373,8 +371,6 @@ func TestListAndTables(t *testing.T) {
 	}{
 		{[]string{"-list", "-run", "^kill$", "-peers", "ours"}, "| kill | ours+bolt, ours+wal |"},
 		{[]string{"-tables", file}, "| ours+wal | old+wal | 0.250 |"},
-		{[]string{"-tables", file}, "The speedup is 8: 8,000 writes of 1,000 bytes"},
-		{[]string{"-tables", file}, "| 2,000 MB | ours+raftnode | 1 | 3.50 | 0 |"},
 		{[]string{"-tables", file, "-of", "old"}, "| old+wal | ours+wal | 4.00 |"},
 		{[]string{"-tables", file, "-of", "new"}, `-of: "new" is neither`},
 	} {

@@ -22,9 +22,8 @@ type peer struct {
 	build string // This is a hash of the executable.
 }
 
-// runLimit is the timeout of one run, including its set-up. The longest case, sizes/2GB, takes half
-// an hour without -speedup.
-const runLimit = time.Hour
+// runLimit is the timeout of one run, including its set-up.
+const runLimit = 15 * time.Minute
 
 // run runs the peer in a new directory below dir. It returns [load.ErrUnsupported] if the peer does
 // not support the arguments.

@@ -28,15 +28,11 @@ type peerTest struct {
 var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
 	{"-store mem -transport mem -clients 4", "rate cpu", 0},
-	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
-	{"-store raft-wal -nodes 5 -entries 5000", "rate flushes perflush", 3},
+	{"-store bolt -processes 3", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
+	{"-store raft-wal -nodes 5", "rate flushes perflush", 3},
 	{"-store mem -processes 3 -rate 100 -delay 2ms", "p50 p999 max", 0},
 	{"-store bolt -processes 3 -rate 100 -state 100000 -snapshots 50ms", "p999 max snapshots", 0},
 	{"-workload read -writers 2 -processes 3 -clients 64", "rate p50 writes", 0},
-	{"-workload idle -processes 3", "goroutines rss data", 0},
-	{"-workload restart -entries 10000", "seconds open rss", 0},
-	{"-workload catchup -entries 10000", "seconds rss", 0},
-	{"-workload snapshot -size 3000000", "seconds rss", 0},
 	{"-workload kill -processes 3", "seconds p50 max", 0},
 }
 
@@ -47,10 +43,8 @@ var peerTests = map[string][]peerTest{
 		{"-store wal -transport grpc -clients 64", "rate flushes", 0},
 		{"-workload read -method readindex -writers 1", "rate writes", 0},
 		{"-workload read -method lease", "rate", 0},
-		{"-workload catchup -entries 10000 -store wal", "seconds rss", 0},
-		{"-workload snapshot -size 3000000 -store wal", "seconds rss", 0},
 		{"-workload write -groups 4 -store shared -processes 3", "rate cpu flushes", 2},
-		{"-workload write -groups 4 -store shared -processes 3 -leaders", "rate allocs", 0},
+		{"-workload idle -groups 4 -store shared -processes 3", "goroutines rss data", 0},
 		{"-workload kill -groups 4 -store shared -processes 3", "seconds p50", 0},
 	}, commonTests...),
 }
@@ -70,12 +64,6 @@ func TestPeers(t *testing.T) {
 	if _, err := upstream.run(t.Context(), t.TempDir(), "-workload read -method readindex", time.Second); !errors.Is(err, load.ErrUnsupported) {
 		t.Errorf("ReadIndex with hashicorp/raft gave the error %v, want ErrUnsupported", err)
 	}
-	// Both libraries keep at least 10,240 entries. The absent follower lacks 12,500 entries of
-	// hashicorp/raft, and 100 of this library.
-	running.Go(func() {
-		t.Run("upstream sizes", func(t *testing.T) { checkSizes(t, upstream, "-store bolt -state 2000000 -size 16", 1) })
-		t.Run("ours sizes", func(t *testing.T) { checkSizes(t, ours, "-store raftnode -state 100000 -size 100", 0) })
-	})
 	for name, p := range map[string]peer{"upstream": upstream, "ours": ours} {
 		for _, tt := range peerTests[name] {
 			slots <- struct{}{}
@@ -104,23 +92,6 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	}
 	if m["flushes"] < 0.9*tt.flushes*(ops-1)/ops {
 		t.Errorf("an operation cost %v flushes, want at least %v", m["flushes"], tt.flushes)
-	}
-}
-
-// checkSizes runs the workload sizes, in which the absent follower must get the given number of
-// snapshots.
-func checkSizes(t *testing.T, p peer, args string, transfers float64) {
-	m, err := p.run(t.Context(), t.TempDir(), "-workload sizes -processes 3 -rate 10 -speedup 2400 "+args, time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name := range strings.FieldsSeq("written persist catchup resident anonymous disk") {
-		if m[name] <= 0 {
-			t.Errorf("the metric %s is %v, want a positive value", name, m[name])
-		}
-	}
-	if got, ok := m["absence"]; !ok || got != transfers {
-		t.Errorf("the metrics are %v, want %v snapshots after the absence", m, transfers)
 	}
 }
 

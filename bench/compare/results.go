@@ -31,13 +31,12 @@ type record struct {
 // A setting describes the conditions that all runs in a results file share. It is stored as the
 // file's first line.
 type setting struct {
-	Time    string `json:"time"` // Each run measured for this long.
-	Short   bool   `json:"short"`
-	Speedup int    `json:"speedup"`
-	CPU     string `json:"cpu"`
-	Cores   int    `json:"cores"`
-	Go      string `json:"go"`
-	OS      string `json:"os"`
+	Time  string `json:"time"` // Each run measured for this long.
+	Short bool   `json:"short"`
+	CPU   string `json:"cpu"`
+	Cores int    `json:"cores"`
+	Go    string `json:"go"`
+	OS    string `json:"os"`
 }
 
 // A results value holds all records so far, and appends new ones to a file.

@@ -15,11 +15,10 @@ type selection struct {
 	// This is a comma-separated list of programs or entrants. An empty list selects all entrants.
 	peers string
 
-	// The large cases are selected only by a -run that matches them, unless nothing is measured.
+	// A large case is selected only by a -run that matches it, unless nothing is measured.
 	onlyPrints bool
 
 	short     bool
-	speedup   int      // This is the factor of -speedup.
 	checkouts []string // These are the names of the peers that are built from other checkouts.
 }
 
@@ -48,9 +47,6 @@ func (s selection) cases() ([]testCase, error) {
 		})
 		if c.load.isLarge() && s.run == "" && !s.onlyPrints {
 			continue
-		}
-		if c.load.isSizes() {
-			c.load.speedup = s.speedup
 		}
 		if s.short {
 			c.load = c.load.shortened()

@@ -21,8 +21,6 @@ var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds
 // fixed, that is a latency.
 func (w workload) mainMetrics() []metric {
 	switch {
-	case w.isSizes():
-		return []metric{{"written", "bytes of snapshots for a byte of commands"}}
 	case w.rate == 0:
 		return mainMetrics
 	case w.state > 0:
@@ -46,23 +44,6 @@ var detailMetrics = []metric{
 	{"flushes", "Flushes"},
 	{"goroutines", "Goroutines"},
 	{"snapshots", "Snapshots"},
-}
-
-// sizeMetrics replaces detailMetrics for the cases sizes/.
-var sizeMetrics = []metric{
-	{"written", "Snapshot bytes per byte"},
-	{"absence", "Transfers after the absence"},
-	{"failed", "Failed writes"},
-	{"resident", "Server's memory, MB"},
-	{"anonymous", "Anonymous, MB"},
-	{"disk", "Server's disk, MB"},
-	{"p99", "p99, µs"},
-	{"p99beside", "p99 beside snapshots, µs"},
-	{"max", "Longest, µs"},
-	{"catchup", "Catch-up, s"},
-	{"rate", "Writes a second"},
-	{"persist", "Longest snapshot, s"},
-	{"transfers", "Other transfers"},
 }
 
 // writeList prints the names of the cases and their entrants.
@@ -92,10 +73,6 @@ func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 			continue
 		}
 		fmt.Fprintf(&b, "\n### %s\n", cases[0].table)
-		if w := cases[0].load; w.isSizes() {
-			fmt.Fprintf(&b, "\nThe speedup is %d: %s writes of %s bytes arrive each second, and SnapshotInterval is divided by %[1]d. "+
-				"The snapshots decide how long a run takes.\n", w.speedup, load.WithCommas(strconv.Itoa(w.rate*w.speedup)), load.WithCommas(strconv.Itoa(w.size)))
-		}
 		main, ok := mainMetric(cases, res)
 		if ok {
 			fmt.Fprintf(&b, "\nResults in %s, and in brackets the ratio to the first entry of the column:\n\n%s",
@@ -191,8 +168,6 @@ func (c testCase) heading() string {
 		return c.table
 	}
 	switch {
-	case c.load.isSizes():
-		return load.Figure(float64(c.load.state)/1e6, 3) + " MB"
 	case c.load.state > 0:
 		return c.column + " snapshots"
 	case strings.HasSuffix(c.column, "KiB"):
@@ -200,7 +175,7 @@ func (c testCase) heading() string {
 	case c.load.rate > 0:
 		return load.WithCommas(c.column[1:]) + " a second"
 	}
-	noun := map[byte]string{'c': "client", 'g': "group", 'n': "node"}[c.column[0]]
+	noun := map[byte]string{'c': "client", 'g': "group"}[c.column[0]]
 	if c.column[1:] != "1" {
 		noun += "s"
 	}
@@ -210,12 +185,8 @@ func (c testCase) heading() string {
 // detailTable returns a table with a row for each case and entrant. The row has the number of runs
 // and the median of each detail metric.
 func detailTable(cases []testCase, res *results) table {
-	metrics := detailMetrics
-	if cases[0].load.isSizes() {
-		metrics = sizeMetrics
-	}
 	head := []string{"Case", "Entrant", "Runs"}
-	for _, m := range metrics {
+	for _, m := range detailMetrics {
 		head = append(head, m.heading)
 	}
 	t := table{labels: 2, rows: [][]string{head}}
@@ -229,7 +200,7 @@ func detailTable(cases []testCase, res *results) table {
 			if failed > 0 {
 				row[2] += fmt.Sprintf(", %d FAILED", failed)
 			}
-			for _, m := range metrics {
+			for _, m := range detailMetrics {
 				cell := ""
 				if s := res.series(c.measurement(e), m.key); len(s) > 0 {
 					cell = load.Figure(s.median(), 3)

@@ -23,50 +23,40 @@ const (
 
 // await polls condition until it holds, fails or times out.
 func await(what string, condition func() (bool, error)) error {
-	return poll(what, pause, patience, condition)
-}
-
-// poll is await with a choice of the interval and the timeout.
-func poll(what string, interval, timeout time.Duration, condition func() (bool, error)) error {
-	for deadline := time.Now().Add(timeout); ; time.Sleep(interval) {
+	for deadline := time.Now().Add(patience); ; time.Sleep(pause) {
 		switch ok, err := condition(); {
 		case err != nil:
 			return fmt.Errorf("waiting until %s: %w", what, err)
 		case ok:
 			return nil
 		case time.Now().After(deadline):
-			return fmt.Errorf("timed out after %v while waiting until %s", timeout, what)
+			return fmt.Errorf("timed out after %v while waiting until %s", patience, what)
 		}
 	}
 }
 
 // specs returns the settings of each node in the cluster that f describes.
 func specs(f load.Flags) ([]spec, error) {
-	if f.Nodes < 1 || f.Size < 8 || f.Entries < 0 {
-		return nil, fmt.Errorf("-nodes is %d, -entries is %d and -size is %d, but they must be at least 1, 0 and 8", f.Nodes, f.Entries, f.Size)
+	if f.Nodes < 1 {
+		return nil, fmt.Errorf("-nodes is %d, but it must be positive", f.Nodes)
 	}
-	p := seed{Entries: f.Entries, Size: f.Size}
 	addresses, err := load.FreeAddresses(f.Nodes)
 	if err != nil {
 		return nil, err
 	}
+	var servers []raft.Server
 	for i, listen := range addresses {
 		addr, err := f.Reach(listen)
 		if err != nil {
 			return nil, err
 		}
-		p.Servers = append(p.Servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(addr)})
-	}
-	var checks time.Duration
-	if f.Workload == "sizes" {
-		checks = raft.DefaultConfig().SnapshotInterval / time.Duration(f.Speedup)
+		servers = append(servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(addr)})
 	}
 	var all []spec
-	for i, s := range p.Servers {
+	for i, s := range servers {
 		all = append(all, spec{
-			Server: s, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method, Seed: p,
-			Transport: f.Transport, Flush: f.Flush, Memory: f.Memory, Listen: addresses[i], State: f.State, Snapshots: f.Snapshots,
-			Checks: checks,
+			Server: s, Servers: servers, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method,
+			Transport: f.Transport, Listen: addresses[i], State: f.State, Snapshots: f.Snapshots,
 		})
 	}
 	return all, nil
@@ -93,7 +83,7 @@ func newCluster(lib Library, f load.Flags) (*cluster, error) {
 }
 
 // startCluster starts the cluster that f describes. When startCluster returns, the first node is
-// the leader and all nodes have applied the commands with which their stores were prefilled.
+// the leader.
 func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	if f.Processes != 1 && f.Processes != f.Nodes {
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
@@ -133,44 +123,21 @@ func (c *cluster) spread() error {
 	return nil
 }
 
-// begin prefills the stores of all nodes and starts the nodes. It handles the nodes concurrently,
-// because prefilling a large store is slow.
+// begin bootstraps and starts all nodes.
 func (c *cluster) begin() error {
-	var begins []func() error
+	var err error
 	for _, n := range c.nodes {
-		begins = append(begins, n.begin)
+		err = errors.Join(err, n.start())
 	}
 	for _, r := range c.remotes {
-		begins = append(begins, r.begin)
-	}
-	done := make(chan error)
-	for _, begin := range begins {
-		go func() { done <- begin() }()
-	}
-	var err error
-	for range begins {
-		err = errors.Join(err, <-done)
+		err = errors.Join(err, r.start())
 	}
 	return err
 }
 
-// settle makes the first node the leader, and waits until all running nodes have applied their
-// prefilled commands.
+// settle makes the first node the leader.
 func (c *cluster) settle() error {
 	if err := c.nodes[0].campaign(); err != nil {
-		return err
-	}
-	entries := uint64(c.nodes[0].Seed.Entries)
-	err := await("all nodes have applied what is in their logs", func() (bool, error) {
-		counts, err := c.counts()
-		for _, n := range counts {
-			if n < entries {
-				return false, err
-			}
-		}
-		return true, err
-	})
-	if err != nil {
 		return err
 	}
 	if err := c.lead(); err != nil {
@@ -236,13 +203,11 @@ func (c *cluster) Propose(command []byte) error {
 	return c.nodes[0].raft.Apply(command, 0).Error()
 }
 
-// Machines implements [load.System]. It leaves out stopped nodes.
+// Machines implements [load.System].
 func (c *cluster) Machines() []*load.Machine {
 	var all []*load.Machine
 	for _, n := range c.nodes {
-		if n.raft != nil {
-			all = append(all, n.machine)
-		}
+		all = append(all, n.machine)
 	}
 	return all
 }

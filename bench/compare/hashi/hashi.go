@@ -1,11 +1,10 @@
 // Package hashi measures a library that has the API of hashicorp/raft. The same source is built
 // against hashicorp/raft v1.7.3 and against this repository, and [Library] holds the differences.
 // Nodes use the default configuration, except that they take snapshots only with -snapshots
-// (snapshots.go) or in the workload sizes (sizes.go).
+// (snapshots.go).
 //
 // Nodes communicate by TCP over the loopback interface. By default they all run in one process.
-// With -processes, each node has its own process (remote.go). A workload that needs a long log or a
-// large snapshot writes that data directly into the stores before the nodes start (seed.go).
+// With -processes, each node has its own process (remote.go).
 package hashi
 
 import (
@@ -37,14 +36,7 @@ type Library struct {
 	// OpenHost starts a server that runs many Raft groups, for the flag -groups. It is nil if the
 	// library has no such server.
 	OpenHost hosts.Open
-
-	// OpenNode starts a server for -store raftnode. It is nil if the library has no such server.
-	OpenNode OpenNode
 }
-
-// OpenNode starts a server that opens its own stores in dir and its own transport, and forms a
-// cluster of the given servers. The returned function stops the server.
-type OpenNode func(dir string, conf *raft.Config, servers []raft.Server, fsm raft.FSM) (r *raft.Raft, stop func() error, err error)
 
 // OpenTransport opens a transport that listens at the server's address. The returned function
 // closes the transport. Transports other than TCP are used only when all servers run in one
@@ -79,27 +71,21 @@ func Main(lib Library) {
 		serveRemote(lib)
 		return
 	}
-	workloads := make(map[string]func(load.Flags) (load.Metrics, error))
-	for name, workload := range map[string]func(Library, load.Flags) (load.Metrics, error){
-		"write":    write,
-		"read":     read,
-		"idle":     idle,
-		"restart":  restart,
-		"catchup":  catchup,
-		"snapshot": snapshot,
-		"kill":     kill,
-		"sizes":    sizes,
-	} {
-		workloads[name] = func(f load.Flags) (load.Metrics, error) {
-			switch {
-			case f.Groups == 0:
-				return workload(lib, f)
-			case lib.OpenHost == nil:
-				return nil, fmt.Errorf("-groups: %w", load.ErrUnsupported)
-			default:
-				return hosts.Measure(lib.OpenHost, f)
-			}
-		}
+	measure := lib.measure
+	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure, "idle": measure, "kill": measure})
+}
+
+func (lib Library) measure(f load.Flags) (load.Metrics, error) {
+	switch {
+	case f.Groups != 0 && lib.OpenHost != nil:
+		return hosts.Measure(lib.OpenHost, f)
+	case f.Groups != 0, f.Workload == "idle":
+		return nil, fmt.Errorf("workload %s with -groups %d: %w", f.Workload, f.Groups, load.ErrUnsupported)
+	case f.Workload == "read":
+		return read(lib, f)
+	case f.Workload == "kill":
+		return kill(lib, f)
+	default:
+		return write(lib, f)
 	}
-	load.Main(workloads)
 }

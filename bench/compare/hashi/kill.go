@@ -36,8 +36,8 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 	if err := c.begin(); err != nil {
 		return nil, err
 	}
-	commands := newCommands(f.Size)
-	leader, err := c.nextLeader(c.remotes, commands)
+	command := make([]byte, f.Size)
+	leader, err := c.nextLeader(c.remotes, command)
 	if err != nil {
 		return nil, err
 	}
@@ -49,14 +49,14 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 		}
 		dead := leader
 		others := slices.DeleteFunc(slices.Clone(c.remotes), func(r *remote) bool { return r == dead })
-		if leader, err = c.nextLeader(others, commands); err != nil {
+		if leader, err = c.nextLeader(others, command); err != nil {
 			return nil, err
 		}
 		outages = append(outages, time.Since(start))
 		if err := dead.resume(); err != nil {
 			return nil, fmt.Errorf("starting the old leader again: %w", err)
 		}
-		if err := c.agree(leader, commands); err != nil {
+		if err := c.agree(leader, command); err != nil {
 			return nil, err
 		}
 	}
@@ -71,12 +71,11 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 }
 
 // nextLeader sends writes to all given nodes, and returns the first node on which a write succeeds.
-func (c *cluster) nextLeader(nodes []*remote, commands *commands) (*remote, error) {
+func (c *cluster) nextLeader(nodes []*remote, command []byte) (*remote, error) {
 	found := make(chan *remote, len(nodes))
 	over := make(chan struct{})
 	ended := make(chan struct{})
 	for _, r := range nodes {
-		command := commands.next()
 		go func() {
 			defer func() { ended <- struct{}{} }()
 			for {
@@ -108,8 +107,8 @@ func (c *cluster) nextLeader(nodes []*remote, commands *commands) (*remote, erro
 
 // agree writes one command and waits until all nodes have applied it, so that the cluster is
 // healthy before the next kill.
-func (c *cluster) agree(leader *remote, commands *commands) error {
-	if err := leader.write(commands.next()); err != nil {
+func (c *cluster) agree(leader *remote, command []byte) error {
+	if err := leader.write(command); err != nil {
 		return fmt.Errorf("writing through the leader: %w", err)
 	}
 	return await("all nodes have applied the same", func() (bool, error) {

@@ -18,18 +18,15 @@ type remote struct {
 
 // A question is a request that tells a child process what to do. Exactly one field is set.
 type question struct {
-	Begin    *spec        // The child prefills this node's stores and starts the node.
-	Resume   *spec        // The child starts this node with its existing files.
+	Start    *spec        // The child starts this node.
 	Write    []byte       // The child applies this command, which succeeds only on the leader.
 	HandOver *raft.Server // The child transfers its leadership to this server.
-	Sample   bool
 	Report   bool
 }
 
 type answer struct {
 	Error  string
 	Report load.Report
-	Sample sample
 }
 
 // startRemote starts a child process for the node s. The node itself is not started yet.
@@ -55,18 +52,18 @@ func (r *remote) call(q question) (answer, error) {
 	return a, nil
 }
 
-// begin makes the child process prefill its node's stores and start the node.
-func (r *remote) begin() error {
-	_, err := r.call(question{Begin: &r.spec})
+// start makes the child process start its node.
+func (r *remote) start() error {
+	_, err := r.call(question{Start: &r.spec})
 	return err
 }
 
 // resume starts the node again, in a new process, after it was killed.
 func (r *remote) resume() (err error) {
-	if r.child, err = load.StartChild(); err == nil {
-		_, err = r.call(question{Resume: &r.spec})
+	if r.child, err = load.StartChild(); err != nil {
+		return err
 	}
-	return err
+	return r.start()
 }
 
 // write makes the node apply a command, and waits for the result.
@@ -85,12 +82,6 @@ func (r *remote) handOver(to raft.Server) error {
 func (r *remote) Report() (load.Report, error) {
 	a, err := r.call(question{Report: true})
 	return a.Report, err
-}
-
-// sample describes the node in the child process.
-func (r *remote) sample() (sample, error) {
-	a, err := r.call(question{Sample: true})
-	return a.Sample, err
 }
 
 // stop closes the child's input, which makes the child exit.
@@ -130,23 +121,15 @@ type served struct {
 
 func (s *served) answer(q question) (a answer, err error) {
 	switch {
-	case q.Begin != nil:
-		if s.node, err = newNode(s.lib, *q.Begin); err != nil {
+	case q.Start != nil:
+		if s.node, err = newNode(s.lib, *q.Start); err != nil {
 			return a, err
 		}
-		return a, s.node.begin()
-	case q.Resume != nil:
-		if s.node, err = newNode(s.lib, *q.Resume); err != nil {
-			return a, err
-		}
-		return a, s.node.resume()
+		return a, s.node.start()
 	case q.Write != nil:
 		return a, s.node.raft.Apply(q.Write, 0).Error()
 	case q.HandOver != nil:
 		return a, s.node.handOver(*q.HandOver)
-	case q.Sample:
-		a.Sample, err = s.node.sample()
-		return a, err
 	default:
 		a.Report, err = s.node.report()
 		return a, err

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
@@ -20,18 +19,12 @@ type Store interface {
 
 // Flushes counts the disk flushes (fsyncs) that calls to a store have caused. It does not count a
 // store's occasional internal flushes, such as those for growing a file or starting a segment.
-type Flushes struct {
-	n     atomic.Uint64
-	extra time.Duration // Each flush is delayed by this long.
-}
+type Flushes struct{ n atomic.Uint64 }
 
 // Count returns the number of flushes so far.
 func (f *Flushes) Count() uint64 { return f.n.Load() }
 
-func (f *Flushes) add(n uint64) {
-	f.n.Add(n)
-	time.Sleep(time.Duration(n) * f.extra)
-}
+func (f *Flushes) add(n uint64) { f.n.Add(n) }
 
 // Costs holds the number of flushes that a store needs for each kind of call.
 type Costs struct{ Append, Delete, Set uint64 }

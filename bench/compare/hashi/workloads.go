@@ -30,13 +30,6 @@ func read(lib Library, f load.Flags) (load.Metrics, error) {
 	})
 }
 
-// idle measures a cluster that gets no calls.
-func idle(lib Library, f load.Flags) (load.Metrics, error) {
-	return withCluster(lib, f, func(c *cluster) (load.Metrics, error) {
-		return load.Idle(c, f.Options())
-	})
-}
-
 // withCluster runs a workload on the cluster that f describes.
 func withCluster(lib Library, f load.Flags, workload func(*cluster) (load.Metrics, error)) (load.Metrics, error) {
 	c, err := startCluster(lib, f)

@@ -33,10 +33,7 @@ func (c *cluster) start(open Open, f load.Flags) error {
 		}
 	}
 	for i := range f.Nodes {
-		spec := Spec{
-			Index: i, Addresses: addresses, Listen: listens[i], Dir: filepath.Join(f.Dir, strconv.Itoa(i)), Store: f.Store,
-			Groups: c.groups, Watched: f.Leaders,
-		}
+		spec := Spec{Index: i, Addresses: addresses, Listen: listens[i], Dir: filepath.Join(f.Dir, strconv.Itoa(i)), Store: f.Store, Groups: c.groups}
 		var m member
 		if i == 0 || f.Processes == 1 {
 			m, err = openLocal(open, spec)

@@ -9,9 +9,7 @@ package hosts
 import (
 	"errors"
 	"fmt"
-	"log"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft/bench/compare/load"
@@ -49,15 +47,6 @@ type Spec struct {
 	Dir       string
 	Store     string
 	Groups    int
-	Watched   bool // The run explains changes of leader (see [Watcher]).
-}
-
-// A Watcher is a [Host] that can explain changes of leader. If its Spec is Watched, it prints its
-// log to standard error, and Propose goes on working under another leader.
-type Watcher interface {
-	// Watch calls changed for each later change of a group's leader, with a description and the
-	// reason.
-	Watch(group int, changed func(string))
 }
 
 // Open starts a host without groups. It returns [load.ErrUnsupported] for a store that the library
@@ -72,8 +61,8 @@ func Measure(open Open, f load.Flags) (_ load.Metrics, err error) {
 		return nil, fmt.Errorf("-nodes %d -groups %d: -nodes must be positive, and -groups must not be negative", f.Nodes, f.Groups)
 	case workload == nil:
 		return nil, fmt.Errorf("workload %q: %w", f.Workload, load.ErrUnsupported)
-	case f.Transport != "" || f.Entries != 0 || f.Flush != 0 || f.Memory != 0 || f.State != 0:
-		return nil, fmt.Errorf("-transport, -entries, -flush, -memory and -state: %w", load.ErrUnsupported)
+	case f.Transport != "" || f.State != 0:
+		return nil, fmt.Errorf("-transport and -state: %w", load.ErrUnsupported)
 	case f.Processes != 1 && f.Processes != f.Nodes, f.Workload == "kill" && f.Processes < 3:
 		return nil, fmt.Errorf("%s with %d nodes in %d processes: %w", f.Workload, f.Nodes, f.Processes, load.ErrUnsupported)
 	}
@@ -92,29 +81,7 @@ func write(c *cluster, f load.Flags) (load.Metrics, error) {
 	if err := c.arrange(make([]int, c.groups)); err != nil {
 		return nil, err
 	}
-	if !f.Leaders {
-		return load.Write(c, f.Options())
-	}
-	watcher, ok := c.first.Host.(Watcher)
-	if !ok {
-		return nil, fmt.Errorf("-leaders: %w", load.ErrUnsupported)
-	}
-	var changes atomic.Int64
-	var isOver atomic.Bool
-	defer isOver.Store(true) // Stopping the hosts changes the leaders too.
-	for group := range c.groups {
-		watcher.Watch(group, func(change string) {
-			if !isOver.Load() {
-				changes.Add(1)
-				log.Printf("group %d: %s", group, change)
-			}
-		})
-	}
-	m, err := load.Write(c, f.Options())
-	if err == nil {
-		m["changes"] = float64(changes.Load())
-	}
-	return m, err
+	return load.Write(c, f.Options())
 }
 
 // idle measures a cluster without client requests, in which every host leads an equal share of the

@@ -11,27 +11,6 @@ var patience = time.Minute
 // pause is the interval at which machines are polled.
 const pause = 200 * time.Microsecond
 
-// Agree waits until all machines have applied the same number of commands. It returns an error if
-// that takes more than a minute, or if the commands differ in content or order. No command may be
-// in progress.
-func Agree(machines ...*Machine) error {
-	_, err := agree(time.Now().Add(patience), states(machines))
-	return err
-}
-
-// Wait waits until the machine has applied at least count commands. It returns an error after the
-// timeout.
-func (m *Machine) Wait(count uint64, timeout time.Duration) error {
-	deadline := time.Now().Add(timeout)
-	for m.Count() < count {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("the node applied only %d of %d commands within %v", m.Count(), count, timeout)
-		}
-		time.Sleep(pause)
-	}
-	return nil
-}
-
 // agree waits until all nodes, in any process, have applied the same commands, and returns their
 // common state.
 func agree(deadline time.Time, read func() ([]State, error)) (State, error) {

@@ -84,7 +84,7 @@ type Options struct {
 //
 // With Options.Rate, latency counts from the planned arrival.
 //
-// [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data.
+// [Idle] reports cpu in µs per second, goroutines, rss and data.
 type Metrics map[string]float64
 
 // Write measures how fast the system replicates commands. All commands are distinct. Afterwards
@@ -101,7 +101,7 @@ func Write(sys System, o Options) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.check(0); err != nil {
+	if err := p.check(); err != nil {
 		return nil, err
 	}
 	if m["flushes"] > 0 {
@@ -124,7 +124,7 @@ func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m, p.check(0)
+	return m, p.check()
 }
 
 // Calls measures the rate, latency and cost of a call to a cluster in this process.
@@ -132,54 +132,6 @@ func Calls(o Options, call func() error) (Metrics, error) {
 	calmMonitor()
 	l := loop{options: o, usage: Self, op: func(int) error { return call() }}
 	return l.run()
-}
-
-// Fill writes the given number of commands as fast as possible, and checks them as [Write] does.
-func Fill(sys System, entries, size int) error {
-	p, err := newProposals(sys, size)
-	if err != nil {
-		return err
-	}
-	const clients = 1024
-	var left atomic.Int64
-	left.Store(int64(entries))
-	failed := make(chan error, clients)
-	for i := range clients {
-		go func() {
-			var err error
-			for err == nil && left.Add(-1) >= 0 {
-				err = p.propose(i)
-			}
-			failed <- err
-		}()
-	}
-	for range clients {
-		err = errors.Join(err, <-failed)
-	}
-	if err != nil {
-		return fmt.Errorf("filling the log: %w", err)
-	}
-	return p.check(0)
-}
-
-// Task runs task once and measures its duration. The reported peak memory may have been reached
-// before the task began.
-func Task(o Options, task func() error) (Metrics, error) {
-	stop, err := startProfiles(o)
-	if err != nil {
-		return nil, err
-	}
-	start := time.Now()
-	err = task()
-	seconds := time.Since(start).Seconds()
-	if err := errors.Join(err, stop()); err != nil {
-		return nil, err
-	}
-	u, err := Self()
-	if err != nil {
-		return nil, err
-	}
-	return Metrics{"seconds": seconds, "rss": mebibytes(u.RSS)}, nil
 }
 
 // Idle measures the CPU time and memory that a system uses without any calls.
@@ -231,9 +183,9 @@ func (p *proposals) propose(int) error {
 	return p.sys.Propose(command)
 }
 
-// check verifies that all nodes have applied the same commands, and as many as were proposed. The
-// given number of failed proposals may be missing. No proposal may be in progress.
-func (p *proposals) check(failed uint64) error {
+// check verifies that all nodes have applied the same commands, and as many as were proposed. No
+// proposal may be in progress.
+func (p *proposals) check() error {
 	now, err := agree(time.Now().Add(patience), statesOf(p.sys))
 	if err != nil {
 		return err
@@ -244,8 +196,8 @@ func (p *proposals) check(failed uint64) error {
 	for _, s := range p.before {
 		old = max(old, s.Count)
 	}
-	if applied, made := now.Count-old, p.next.Load(); applied > made || applied < made-failed {
-		return fmt.Errorf("%d commands were acknowledged, but the nodes applied %d", made-failed, applied)
+	if applied, made := now.Count-old, p.next.Load(); applied != made {
+		return fmt.Errorf("%d commands were acknowledged, but the nodes applied %d", made, applied)
 	}
 	return nil
 }

@@ -238,33 +238,6 @@ func TestWriteRefusesWriters(t *testing.T) {
 	}
 }
 
-func TestFill(t *testing.T) {
-	f := newFake(3)
-	if err := Fill(f, 5000, 8); err != nil {
-		t.Fatal(err)
-	}
-	for i, m := range f.machines {
-		if m.Count() != 5000 {
-			t.Errorf("node %d applied %d commands, want 5000", i+1, m.Count())
-		}
-	}
-	f.fail = errors.New("no leader")
-	if err := Fill(f, 10, 8); !errors.Is(err, f.fail) {
-		t.Errorf("error %v, want %v", err, f.fail)
-	}
-}
-
-func TestTask(t *testing.T) {
-	m, err := Task(Options{}, func() error { return nil })
-	if err != nil || m["seconds"] <= 0 || m["rss"] <= 0 {
-		t.Errorf("got the metrics %v and the error %v, want plausible metrics and no error", m, err)
-	}
-	failure := errors.New("failure")
-	if _, err := Task(Options{}, func() error { return failure }); !errors.Is(err, failure) {
-		t.Errorf("error %v, want %v", err, failure)
-	}
-}
-
 func TestIdle(t *testing.T) {
 	m, err := Idle(newFake(3), Options{Time: 10 * time.Millisecond})
 	if err != nil || m["goroutines"] < 1 || m["rss"] <= m["data"] || m["data"] <= 0 || m["cpu"] < 0 {

@@ -100,7 +100,8 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 func (l *loop) arrive(clients *sync.WaitGroup) {
 	start := time.Now()
 	for i := 0; ; i++ {
-		planned := awaitArrival(start, i, l.options.Rate)
+		planned := start.Add(time.Duration(i) * time.Second / time.Duration(l.options.Rate))
+		time.Sleep(time.Until(planned))
 		phase := l.phase.Load()
 		if phase == over {
 			return
@@ -113,14 +114,6 @@ func (l *loop) arrive(clients *sync.WaitGroup) {
 			}
 		})
 	}
-}
-
-// awaitArrival sleeps until client i is to arrive, and returns that time. From start on, rate
-// clients arrive each second.
-func awaitArrival(start time.Time, i, rate int) time.Time {
-	planned := start.Add(time.Duration(i) * time.Second / time.Duration(rate))
-	time.Sleep(time.Until(planned))
-	return planned
 }
 
 func (l *loop) fail(client int, err error) {

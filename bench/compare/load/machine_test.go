@@ -47,8 +47,6 @@ func TestRestoredMachineGoesOn(t *testing.T) {
 }
 
 func TestAgree(t *testing.T) {
-	defer func(old time.Duration) { patience = old }(patience)
-	patience = 10 * time.Millisecond
 	for _, tt := range []struct {
 		name     string
 		machines []*Machine
@@ -60,7 +58,7 @@ func TestAgree(t *testing.T) {
 		{"one behind", []*Machine{applied("a", "b"), applied("a")}, "same number"},
 		{"none", nil, "no machine"},
 	} {
-		err := Agree(tt.machines...)
+		_, err := agree(time.Now(), states(tt.machines))
 		if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%s: error %v, want %q", tt.name, err, tt.want)
 		}
@@ -82,20 +80,6 @@ func TestAgreeWaitsForALaggingNode(t *testing.T) {
 	failure := errors.New("failure")
 	if _, err := agree(time.Now(), func() ([]State, error) { return nil, failure }); !errors.Is(err, failure) {
 		t.Errorf("error %v, want %v", err, failure)
-	}
-}
-
-func TestWait(t *testing.T) {
-	m := NewMachine()
-	done := make(chan error)
-	go func() { done <- m.Wait(2, time.Minute) }()
-	m.Apply(nil)
-	m.Apply(nil)
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
-	if err := m.Wait(3, time.Millisecond); err == nil {
-		t.Error("Wait for 3 commands succeeded although the machine applied only 2")
 	}
 }
 

@@ -23,16 +23,11 @@ type Flags struct {
 	Clients   int
 	Writers   int
 	Size      int
-	Entries   int
 	Transport string
-	Flush     time.Duration
-	Memory    int
 	Rate      int
 	Delay     time.Duration
 	State     int
 	Snapshots time.Duration
-	Speedup   int
-	Leaders   bool
 	Time      time.Duration
 	Least     time.Duration
 	Most      time.Duration
@@ -109,7 +104,7 @@ func measureWorkload(f Flags, workloads map[string]func(Flags) (Metrics, error))
 	if f.Snapshots > 0 && f.State == 0 {
 		return nil, errors.New("-snapshots needs -state, the size of a snapshot")
 	}
-	if f.Workload != "write" && (f.Delay > 0 || f.State > 0 && f.Workload != "sizes") {
+	if f.Workload != "write" && (f.Delay > 0 || f.State > 0) {
 		return nil, fmt.Errorf("-delay or -state with the workload %s: %w", f.Workload, ErrUnsupported)
 	}
 	if f.MemProfile != "" {
@@ -123,19 +118,16 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	var f Flags
 	set := flag.NewFlagSet("peer", flag.ContinueOnError)
 	set.SetOutput(stderr)
-	set.StringVar(&f.Workload, "workload", "write", "write, read, idle, kill, catchup, snapshot, restart or sizes")
-	set.StringVar(&f.Store, "store", "bolt", "log store: mem, bolt, wal, raft-wal, lmdb or raftnode; shared with -groups; tan or pebble for dragonboat")
+	set.StringVar(&f.Workload, "workload", "write", "write, read or kill; idle with -groups")
+	set.StringVar(&f.Store, "store", "bolt", "log store: mem, bolt, wal, raft-wal or lmdb; shared with -groups; tan or pebble for dragonboat")
 	set.StringVar(&f.Method, "method", "verify", "method of reading: verify, readindex or lease")
 	set.IntVar(&f.Nodes, "nodes", 3, "number of nodes")
 	set.IntVar(&f.Processes, "processes", 1, "number of processes: 1, or one for each node")
 	set.IntVar(&f.Groups, "groups", 0, "number of Raft groups, for the workloads write, idle and kill; 0 runs an ordinary cluster")
 	set.IntVar(&f.Clients, "clients", 1, "number of clients that call at the same time")
 	set.IntVar(&f.Writers, "writers", 0, "number of additional clients that write during the workload read")
-	set.IntVar(&f.Size, "size", 256, "size of a command in bytes, or of the snapshot in the workload snapshot")
-	set.IntVar(&f.Entries, "entries", 0, "number of entries that the log has before the measurement")
+	set.IntVar(&f.Size, "size", 256, "size of a command in bytes")
 	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls, grpc or mem (default plain TCP)")
-	set.DurationVar(&f.Flush, "flush", 0, "delay to add to each flush; only for the peers ours and upstream")
-	set.IntVar(&f.Memory, "memory", 0, "MiB of extra memory for each node to hold; only for the peers ours and upstream")
 	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
 	set.DurationVar(&f.Least, "least", 0, "shortest measured time, whatever -time says")
 	set.DurationVar(&f.Most, "most", 0, "longest measured time, whatever -time says")
@@ -143,8 +135,6 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.DurationVar(&f.Delay, "delay", 0, "delay to add to each direction between the nodes")
 	set.IntVar(&f.State, "state", 0, "size of each node's state in bytes; only for the peers ours and upstream")
 	set.DurationVar(&f.Snapshots, "snapshots", 0, "interval at which each node takes a snapshot of -state; 0 takes none")
-	set.IntVar(&f.Speedup, "speedup", 1, "`factor` by which the workload sizes multiplies -rate and divides SnapshotInterval")
-	set.BoolVar(&f.Leaders, "leaders", false, "print each change of leader and its reason, and go on writing; only for the peer ours with -groups")
 	set.StringVar(&f.Dir, "dir", "", "`directory` for the files of the cluster; must be empty")
 	set.StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the measured time")
 	set.StringVar(&f.MemProfile, "memprofile", "", "`file` for a profile of the allocations in the measured time")

@@ -40,7 +40,7 @@ func TestRun(t *testing.T) {
 	}
 	want := Flags{
 		Workload: "write", Store: "wal", Method: "verify", Nodes: 3, Processes: 1, Clients: 64, Size: 256,
-		Speedup: 1, Time: 2 * time.Second, Dir: "d",
+		Time: 2 * time.Second, Dir: "d",
 	}
 	if got != want {
 		t.Errorf("flags %+v, want %+v", got, want)

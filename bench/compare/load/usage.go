@@ -33,7 +33,7 @@ func Self() (Usage, error) {
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &cpu); err != nil {
 		return Usage{}, fmt.Errorf("getrusage: %w", err)
 	}
-	rss, anonymous, err := Resident()
+	rss, anonymous, err := resident()
 	if err != nil {
 		return Usage{}, err
 	}
@@ -68,10 +68,10 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 
 func mebibytes(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
-// Resident reads two values for this process from /proc: the peak resident memory, and the current
+// resident reads two values for this process from /proc: the peak resident memory, and the current
 // resident memory that is not backed by files. The peak from getrusage is unsuitable, because a
 // child inherits its parent's peak.
-func Resident() (peak, anonymous uint64, err error) {
+func resident() (peak, anonymous uint64, err error) {
 	const name = "/proc/self/status"
 	status, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {

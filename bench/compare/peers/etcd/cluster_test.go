@@ -33,7 +33,7 @@ func TestWrite(t *testing.T) {
 func TestUnsupported(t *testing.T) {
 	for name, f := range map[string]load.Flags{
 		"store":     {Store: "bolt", Nodes: 3, Processes: 1},
-		"entries":   {Store: "wal", Nodes: 3, Processes: 1, Entries: 1},
+		"state":     {Store: "wal", Nodes: 3, Processes: 1, State: 1},
 		"TLS":       {Store: "wal", Nodes: 3, Processes: 1, Transport: "tls"},
 		"processes": {Store: "wal", Nodes: 3, Processes: 2},
 	} {
@@ -46,7 +46,7 @@ func TestUnsupported(t *testing.T) {
 // The WAL of each node holds exactly the commands that the node has applied, while memory holds
 // only the last entries.
 func TestLog(t *testing.T) {
-	const entries, size = 2*trailing + 1000, 100
+	const entries = 2*trailing + 1000
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			dir := t.TempDir()
@@ -54,12 +54,15 @@ func TestLog(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(load.Fill(c, entries, size), c.stop()); err != nil {
+			for err == nil && c.nodes[0].machine.Count() < entries {
+				_, err = load.Write(c, load.Options{Clients: 1024, Size: 100, Time: 100 * time.Millisecond})
+			}
+			if err := errors.Join(err, c.stop()); err != nil {
 				t.Fatal(err)
 			}
 			for _, n := range c.nodes {
-				if got, want := replay(t, dir, n.id), n.machine.State(); got != want || got.Count != entries {
-					t.Errorf("node %d: its WAL gives the state %v and its machine has %v, want equal states with %d commands", n.id, got, want, entries)
+				if got, want := replay(t, dir, n.id), n.machine.State(); got != want {
+					t.Errorf("node %d: its WAL gives the state %v and its machine has %v, want equal states", n.id, got, want)
 				}
 			}
 			// The check uses the last node, because a leader may keep more entries for a lagging

@@ -33,8 +33,8 @@ func write(f load.Flags) (load.Metrics, error) {
 		return nil, fmt.Errorf("transport %q: %w", f.Transport, load.ErrUnsupported)
 	case f.Groups != 0:
 		return nil, fmt.Errorf("-groups: %w", load.ErrUnsupported)
-	case f.Entries != 0 || f.State != 0:
-		return nil, fmt.Errorf("-entries and -state: %w", load.ErrUnsupported)
+	case f.State != 0:
+		return nil, fmt.Errorf("-state: %w", load.ErrUnsupported)
 	case f.Processes != 1 && f.Processes != f.Nodes:
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
 	}

@@ -39,8 +39,8 @@ func measure(f load.Flags) (_ load.Metrics, err error) {
 	switch {
 	case f.Nodes != 3 || f.Processes != 1 && f.Processes != 3:
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
-	case f.Transport != "" || f.Entries != 0 || f.Writers != 0 || f.Flush != 0 || f.Memory != 0 || f.State != 0:
-		return nil, fmt.Errorf("-transport, -entries, -writers, -flush, -memory and -state: %w", load.ErrUnsupported)
+	case f.Transport != "" || f.Writers != 0 || f.State != 0:
+		return nil, fmt.Errorf("-transport, -writers and -state: %w", load.ErrUnsupported)
 	case f.Clients < 1 || f.Size < 0 || f.Groups < 0:
 		return nil, errors.New("-clients must be positive, and -size and -groups must not be negative")
 	}

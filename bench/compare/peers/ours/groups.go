@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"time"
@@ -23,27 +22,22 @@ type host struct {
 	addresses []string
 	groups    *raftgroups.Host
 	nodes     []*raftnode.Node // Each group has one node.
-	isWatched bool
 }
 
 func openHost(spec hosts.Spec) (hosts.Host, error) {
 	if spec.Store != "shared" {
 		return nil, fmt.Errorf("groups with store %q, instead of shared: %w", spec.Store, load.ErrUnsupported)
 	}
-	logs := slog.DiscardHandler
-	if spec.Watched {
-		logs = slog.NewTextHandler(os.Stderr, nil).WithAttrs([]slog.Attr{slog.Int("on", spec.Index)})
-	}
 	groups, err := raftgroups.Open(raftgroups.Config{
 		ID: strconv.Itoa(spec.Index), Dir: spec.Dir, Advertise: spec.Addresses[spec.Index], Listen: spec.Listen,
-		Logger: slog.New(logs),
+		Logger: slog.New(slog.DiscardHandler),
 		Tune:   func(_ string, conf *raft.Config) { conf.SnapshotThreshold = math.MaxInt64 },
 	})
-	return &host{spec.Addresses, groups, make([]*raftnode.Node, spec.Groups), spec.Watched}, err
+	return &host{spec.Addresses, groups, make([]*raftnode.Node, spec.Groups)}, err
 }
 
 func (h *host) Start(group int, m *load.Machine) (err error) {
-	h.nodes[group], err = h.groups.Open(strconv.Itoa(group), hashi.NewFSM(m), h.addresses...)
+	h.nodes[group], err = h.groups.Open(strconv.Itoa(group), hashi.NewFSM(m, 0), h.addresses...)
 	return err
 }
 
@@ -57,22 +51,7 @@ func (h *host) Transfer(group, to int) {
 }
 
 func (h *host) Propose(group int, command []byte) error {
-	if h.isWatched {
-		_, _, err := h.nodes[group].Propose(context.Background(), command)
-		return err
-	}
 	return h.nodes[group].Apply(command, 0).Error()
-}
-
-// Watch implements [hosts.Watcher].
-func (h *host) Watch(group int, changed func(string)) {
-	leaders := h.nodes[group].WatchLeader(context.Background())
-	<-leaders // The first value is the current leader.
-	go func() {
-		for l := range leaders {
-			changed(fmt.Sprintf("the leader is %q in term %d, because %s", l.ID, l.Term, l.Reason))
-		}
-	}()
 }
 
 func (h *host) Flushes() uint64 { return h.groups.Status().Disk.Syncs }

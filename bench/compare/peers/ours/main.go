@@ -18,7 +18,6 @@ func main() {
 	hashi.Main(hashi.Library{
 		Stores:     stores,
 		OpenHost:   openHost,
-		OpenNode:   openNode,
 		Transports: map[string]hashi.OpenTransport{"tls": openTLS, "grpc": openGRPC},
 		Reads: map[string]hashi.ReadMethod{
 			"readindex": {Read: readIndex},
