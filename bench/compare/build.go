@@ -27,6 +27,8 @@ func buildPeer(ctx context.Context, dir, name, checkout string) (peer, error) {
 		source, args = "ours", append(args, "-mod=mod", "-modfile", path+".mod")
 	case name == "upstream":
 		args = append(args, "-modfile", filepath.Join("..", "..", "upstream.mod"))
+	case name == "dragonboat":
+		args = append(args, "-tags", name)
 	}
 	if err := runGo(ctx, filepath.Join("peers", source), args...); err != nil {
 		return peer{}, fmt.Errorf("building the peer %s: %w", name, err)

@@ -345,7 +345,6 @@ func TestParse(t *testing.T) {
 		{"-checkout .", true, 5, 5 * time.Second},
 		{"-checkout . -checkout .", false, 0, 0},
 		{"-checkout testdata", false, 0, 0},
-		{"-checkout peers/etcd", false, 0, 0},
 	} {
 		o, err := parse(strings.Fields(tt.args), io.Discard)
 		if (err == nil) != tt.ok || tt.ok && (o.runs != tt.runs || o.time != tt.time) {

@@ -1,3 +1,5 @@
+//go:build dragonboat
+
 // Command dragonboat is the benchmark program for dragonboat v4. It runs the workloads of package
 // hosts.
 //
@@ -5,6 +7,8 @@
 // share one store. The timeouts match those of the other benchmark programs: a heartbeat every 100
 // ms, and an election after 1 to 2 s. Snapshots, client sessions and the experimental Quiesce are
 // off.
+//
+// dragonboat takes long to build, so the build tag keeps this program out of `go vet ./...`.
 package main
 
 import (
