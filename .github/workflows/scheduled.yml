@@ -40,8 +40,6 @@ jobs:
       - run: .ci/run ${{ matrix.target }}
 
   # Each part of testing/soak.mk has a job. Some are smaller here, to suit a runner's disk and its limit of six hours.
-  # docs/internals/testing.md has the times from which these sizes follow.
-  # Never set SOAKXFS, which can crash the runner's kernel.
   soak:
     name: soak/${{ matrix.part }}
     strategy:

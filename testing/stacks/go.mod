@@ -1,4 +1,5 @@
 // These dependencies are in a module of their own, so that neither users nor `make test-all` build them.
+// In testing/suites they would raise the versions of the library's own dependencies.
 module github.com/hashicorp/raft/testing/stacks
 
 go 1.27.0

@@ -10,7 +10,7 @@ import (
 
 // hintsFile is the path, from the root of the repository, of the file that lists which test last
 // caught each mutant. Running that test first is much quicker than running all tests.
-const hintsFile = "testing/mutants/hints.txt"
+const hintsFile = "tools/mutants/hints.txt"
 
 const hintsHead = "# mutant, package, and the test that last caught the mutant. Written by `make mutants`.\n"
 

@@ -37,7 +37,7 @@ func TestHintedTestsExist(t *testing.T) {
 			exists = err == nil
 		}
 		if !exists {
-			t.Errorf("package %s lacks %s: restore it, or run `go run ./testing/mutants -run %s`", hint.pkg, hint.test, name)
+			t.Errorf("package %s lacks %s: restore it, or run `go run ./tools/mutants -run %s`", hint.pkg, hint.test, name)
 		}
 	}
 }

@@ -2,10 +2,10 @@
 // in the code, one at a time, and runs the tests. The faults are listed in mutants.txt, and
 // the sources on disk are not modified.
 //
-//	go run ./testing/mutants                          # all mutants
-//	go run ./testing/mutants -run read                # mutants whose name or file matches
-//	go run ./testing/mutants -tests '^TestExplore$'   # only these tests of the root package
-//	go run ./testing/mutants -simulate                # also look for more that TestSim catches
+//	go run ./tools/mutants                          # all mutants
+//	go run ./tools/mutants -run read                # mutants whose name or file matches
+//	go run ./tools/mutants -tests '^TestExplore$'   # only these tests of the root package
+//	go run ./tools/mutants -simulate                # also look for more that TestSim catches
 //
 // The command prints which test caught each fault, and fails if a fault survived. It records
 // these tests in hints.txt, and the next run tries them first. Commit that file when it

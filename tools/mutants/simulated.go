@@ -14,9 +14,9 @@ import (
 // that TestSim catches by itself, and each run checks that it still does.
 
 // simulatedFile is the path of that list, from the root of the repository.
-const simulatedFile = "testing/mutants/simulated.txt"
+const simulatedFile = "tools/mutants/simulated.txt"
 
-const simulatedHead = "# The mutants that TestSim catches by itself. `go run ./testing/mutants -simulate` adds to them.\n"
+const simulatedHead = "# The mutants that TestSim catches by itself. `go run ./tools/mutants -simulate` adds to them.\n"
 
 const (
 	// TestSim plays its seeds in parallel and can't stop at the first failure, so it gets a few at a time.

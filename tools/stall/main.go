@@ -6,7 +6,7 @@
 //
 // `make soak PART=stall` passes it to go test -exec. To repeat one test:
 //
-//	go build -o .bin/stall ./testing/stall
+//	go build -o .bin/stall ./tools/stall
 //	go test -exec "$PWD/.bin/stall" -count 20 -run TestRaftctl ./raftadmin
 //
 // Tests that call [pauses.Skip] are skipped.

@@ -1,5 +1,5 @@
 // Package pauses lets tests notice a pause of their process, or leaves them out of the runs in which
-// testing/stall makes such pauses.
+// tools/stall makes such pauses.
 package pauses
 
 import (
@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Variable names the environment variable in which testing/stall passes its process ID. The
+// Variable names the environment variable in which tools/stall passes its process ID. The
 // processes that a test starts inherit it, but have another parent, and are not paused.
 const Variable = "RAFT_TEST_PAUSED_BY"
 
