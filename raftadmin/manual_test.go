@@ -30,7 +30,7 @@ import (
 )
 
 // This file runs the commands of the manual's pages for operators, with and without TLS. Those that
-// need kv, Prometheus or the backup timer run in testing/suites/process.
+// need kv, Prometheus or the backup timer run in testing/suites/manual.
 
 // operatorPages are the pages on a single cluster, in the order in which their commands are run.
 var operatorPages = []string{
@@ -126,7 +126,7 @@ func TestManual(t *testing.T) {
 }
 
 var (
-	// needsDeployment matches the commands that are left to testing/suites/process, most of them for
+	// needsDeployment matches the commands that are left to testing/suites/manual, most of them for
 	// the machines and the files that the checklist sets up.
 	needsDeployment = regexp.MustCompile(`ssh (backups|monitor) |put bin/|ask_alertmanager|reboot_machine|do move_aside|mktemp`)
 	timerCommand    = regexp.MustCompile(`ssh backups systemctl \w+ kv-backup.timer`)
@@ -361,7 +361,7 @@ PATH=$GOBIN:$PATH
 `
 
 // tlsArguments matches what docs/README.md tells operators without TLS to leave out.
-var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
+var tlsArguments = regexp.MustCompile(` -tls \S+| \$\(cacert\)`)
 
 // dryRun matches the commands that exit with 2 because they lack -yes.
 var dryRun = regexp.MustCompile(`(?m)^ *raftctl (restore [^-]|remove \$server ).*$`)

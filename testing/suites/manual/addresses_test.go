@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"fmt"
@@ -15,8 +15,9 @@ const refusedMove = "members.md#a-move-is-refused"
 
 // A refused server gets its place back: by a removal and an addition while there is a leader, and by
 // a recovery while there is none. No write is lost.
-func TestRefusedMove(t *testing.T) {
-	d := newDeployment(t)
+func TestRefusedMove(t *testing.T) { withEitherTLS(t, testRefusedMove) }
+
+func testRefusedMove(t *testing.T, d *deployment) {
 	d.deploy()
 
 	d.moveAstray(n3, "127.0.0.17")
@@ -91,7 +92,7 @@ func (d *deployment) replaceMachine(id, host string) {
 	must(d.t, os.MkdirAll(d.file(id, "var/lib/kv"), 0o700))
 	d.setHost(id, host)
 	for _, command := range inlineCommands(d.t, "backups.md#replace-a-lost-machine", "[^`]* ID") {
-		d.run(strings.ReplaceAll(command, "ID", id))
+		d.run(strings.NewReplacer("ID", id, " && ", "\n").Replace(command))
 	}
 }
 

@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"net/http"
@@ -12,8 +12,9 @@ import (
 // restart without a page, and the rehearsed outage reaches the pager and can be silenced. After two
 // servers are lost, it recovers what the survivor had. So does a new cluster, from a backup.
 // Each time, one server gets a new machine with another address.
-func TestChecklist(t *testing.T) {
-	d := newDeployment(t)
+func TestChecklist(t *testing.T) { withEitherTLS(t, testChecklist) }
+
+func testChecklist(t *testing.T, d *deployment) {
 	restart, outage := d.deploy()
 	if status, _ := d.shell("raftctl status -tls= $(addresses)"); !strings.Contains(status, "with TLS only") {
 		t.Fatalf("the Raft port answers without TLS:\n%s", status)
@@ -112,7 +113,16 @@ func (d *deployment) deploy() (restart, outage []block) {
 	if end < 0 || !slices.Equal(all[end:], slices.Concat(restart, outage)) {
 		d.t.Fatal("the checklist does not end with the rehearsals")
 	}
-	d.follow(all[:end]...)
+	all = all[:end]
+	if d.hasSecret {
+		for _, section := range []string{"create-a-ca", "issue-the-certificates", "install-the-files"} {
+			skipped := procedure(d.t, "certificates.md#"+section)
+			all = slices.DeleteFunc(all, func(b block) bool { return slices.Contains(skipped, b) })
+		}
+		prepared := len(procedure(d.t, "deployment.md#prepare-your-machine"))
+		all = slices.Insert(all, prepared, procedure(d.t, "deployment.md#use-a-secret")...)
+	}
+	d.follow(all...)
 	d.trustCA()
 	return restart, outage
 }

@@ -1,6 +1,6 @@
 //go:build unix
 
-package compat
+package manual
 
 import (
 	"bytes"

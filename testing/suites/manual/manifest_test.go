@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"crypto/rand"
@@ -110,13 +110,6 @@ func (o *object) selects(t podTemplate) bool {
 		}
 	}
 	return len(labels) > 0
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // readManifest returns the objects of the manifest by their kind.

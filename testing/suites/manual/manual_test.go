@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"cmp"
@@ -8,11 +8,25 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // This file reads the commands of the manual, and compares their output with what it shows.
 
-const repository = "../../.."
+const (
+	repository = "../../.."
+	defaultKV  = repository + "/examples/kv"
+
+	// recovery is how long a cluster may take to become healthy again.
+	recovery = time.Minute
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 func readText(t *testing.T, file string) string {
 	t.Helper()

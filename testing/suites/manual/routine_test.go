@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"net/http"
@@ -12,8 +12,9 @@ import (
 // One cluster goes through the manual's routine work, each task in a new shell. After each task the
 // servers, Prometheus and the backup timer agree on the members and the secrets, and nothing has
 // paged. A power cut then brings back exactly the members.
-func TestRoutineWork(t *testing.T) {
-	d := newDeployment(t)
+func TestRoutineWork(t *testing.T) { withEitherTLS(t, testRoutineWork) }
+
+func testRoutineWork(t *testing.T, d *deployment) {
 	d.deploy()
 	members := firstServers
 	// do follows a procedure. Unless afterEach is nil, it runs after each block.
@@ -74,7 +75,9 @@ func TestRoutineWork(t *testing.T) {
 	do("upgrades.md#reboot-the-machines", nil)
 	d.follow(upgrade[check:]...)
 
-	replaces(func() { do("certificates.md#renew-a-certificate", nil) }, n1+".pem", n2+".pem", n3+".pem", "ops.pem")
+	if !d.hasSecret {
+		replaces(func() { do("certificates.md#renew-a-certificate", nil) }, n1+".pem", n2+".pem", n3+".pem", "ops.pem")
+	}
 
 	members = []string{n1, n2, n3, n4}
 	do("members.md#add-a-server", nil)
@@ -87,6 +90,7 @@ func TestRoutineWork(t *testing.T) {
 
 	members = []string{n1, n2, n4}
 	do("members.md#remove-a-server", nil)
+	d.run("ssh $old '[ ! -e /etc/kv/server.pem ] && [ ! -e /etc/kv/secret ] && [ ! -e /etc/kv.token ]'")
 
 	must(t, d.systemd.process(n2+"/kv").Kill())
 	must(t, os.RemoveAll(d.file(n2, "")))
@@ -100,14 +104,18 @@ func TestRoutineWork(t *testing.T) {
 			must(t, os.Rename(d.file(spareMachine, ""), d.file(n4, "")))
 		}
 	})
-	d.run("ssh retired '[ ! -e /etc/kv/server.pem ] && [ ! -e /etc/kv.token ]'")
+	d.run("ssh retired '[ ! -e /etc/kv/server.pem ] && [ ! -e /etc/kv/secret ] && [ ! -e /etc/kv.token ]'")
 
 	// The timer opens new connections, which must work at each stage.
 	backUp := func() { d.run("ssh backups systemctl start kv-backup") }
-	d.run("cp ops.pem old-ops.pem")
-	replaces(func() { do("certificates.md#replace-the-ca", backUp) }, "ca.crt")
-	if out, err := d.shell("raftctl status -tls old-ops.pem,ca.crt $(addresses)"); err == nil {
-		t.Fatalf("a certificate of the old CA still works:\n%s", out)
+	own, renewal, renewed, revoked := "ops.pem", "certificates.md#replace-the-ca", "ca.crt", "revoked,ca.crt"
+	if d.hasSecret {
+		own, renewal, renewed, revoked = "secret", "secret.md#replace-the-secret", "secret", "revoked"
+	}
+	d.run("cp " + own + " revoked")
+	replaces(func() { do(renewal, backUp) }, renewed)
+	if out, err := d.shell("raftctl status -tls " + revoked + " $(addresses)"); err == nil {
+		t.Fatalf("the former %s still works:\n%s", own, out)
 	}
 
 	replaces(func() { do("certificates.md#replace-the-token", nil) }, "token")
@@ -148,14 +156,20 @@ func (d *deployment) checkAgreement(members []string) {
 		must(d.t, err)
 		return settings[name]
 	}
-	copies := map[string]string{
-		"backups/etc/kv-backup/ops.pem": "ops.pem", "backups/etc/kv-backup/ca.crt": "ca.crt", "backups/etc/kv-backup/token": "token",
-		"monitor/etc/prometheus/raft-ca.crt": "ca.crt",
-	}
+	copies := map[string]string{"backups/etc/kv-backup/token": "token"}
 	var addresses, urls []string
 	for _, id := range members {
-		addresses, urls = append(addresses, d.address(id, "7000")), append(urls, "https://"+d.address(id, "8000")+"/raft/")
-		copies[id+"/etc/kv/server.pem"], copies[id+"/etc/kv/ca.crt"], copies[id+"/etc/kv.token"] = id+".pem", "ca.crt", "token"
+		addresses, urls = append(addresses, d.address(id, "7000")), append(urls, d.url(id, "/raft/"))
+		copies[id+"/etc/kv.token"] = "token"
+		if d.hasSecret {
+			copies[id+"/etc/kv/secret"] = "secret"
+		} else {
+			copies[id+"/etc/kv/server.pem"], copies[id+"/etc/kv/ca.crt"] = id+".pem", "ca.crt"
+		}
+	}
+	if !d.hasSecret {
+		copies["backups/etc/kv-backup/ops.pem"], copies["backups/etc/kv-backup/ca.crt"] = "ops.pem", "ca.crt"
+		copies["monitor/etc/prometheus/raft-ca.crt"] = "ca.crt"
 	}
 	for file, original := range copies {
 		if readText(d.t, d.file("", file)) != readText(d.t, d.file("ops", "kv-cluster/"+original)) {

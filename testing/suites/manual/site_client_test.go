@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"context"
@@ -18,13 +18,15 @@ import (
 // trustCA makes the client trust what the operator's ca.crt holds now.
 func (d *deployment) trustCA() {
 	authorities := x509.NewCertPool()
-	authorities.AppendCertsFromPEM([]byte(readText(d.t, d.file("ops", "kv-cluster/ca.crt"))))
+	if !d.hasSecret {
+		authorities.AppendCertsFromPEM([]byte(readText(d.t, d.file("ops", "kv-cluster/ca.crt"))))
+	}
 	d.client = &http.Client{Timeout: recovery, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities}}}
 }
 
-// request returns the answer of a server by HTTPS. The code is 0 if there is none.
+// request returns the answer of a server. The code is 0 if there is none.
 func (d *deployment) request(ctx context.Context, method, id, path, body string) (code int, answer string) {
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+d.address(id, "8000")+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, d.url(id, path), strings.NewReader(body))
 	if err != nil {
 		return 0, err.Error()
 	}

@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"context"
@@ -58,6 +58,28 @@ type deployment struct {
 	systemd *systemd
 	pager   *pager
 	client  *http.Client
+
+	hasSecret bool // in place of certificates
+}
+
+// withEitherTLS runs a test on a deployment with certificates, and on one with a secret.
+func withEitherTLS(t *testing.T, test func(*testing.T, *deployment)) {
+	t.Parallel()
+	for name, hasSecret := range map[string]bool{"certificates": false, "secret": true} {
+		t.Run(name, func(t *testing.T) {
+			d := newDeployment(t)
+			d.hasSecret = hasSecret
+			test(t, d)
+		})
+	}
+}
+
+// url returns the URL of a path on a server's HTTP port.
+func (d *deployment) url(id, path string) string {
+	if d.hasSecret {
+		return "http://" + d.address(id, "8000") + path
+	}
+	return "https://" + d.address(id, "8000") + path
 }
 
 func newDeployment(t *testing.T) *deployment {

@@ -8,9 +8,7 @@
 // the faults. A node without TLS can't tell a forged message of its leader from a real one, so such
 // lies fail the run only if a process exits.
 //
-// It needs Linux, and root for the full disk. A kill keeps all that was written, synced or not. The
-// tests here also run the manual's procedures, with what site_test.go substitutes, and the
-// Kubernetes manifest under a simulated kubelet.
+// It needs Linux, and root for the full disk. A kill keeps all that was written, synced or not.
 package main
 
 import (
