@@ -587,31 +587,22 @@ type leaderWatch = handoff.Watch[LeaderInfo]
 // This section runs a service's job while this server leads, and gives the job its fencing token.
 
 // RunAsLeader calls job in each leadership of this server, including the present one, once the FSM
-// has applied all earlier entries. It proposes no command. It blocks until ctx is done or the server
-// has stopped, waits for job to return, and returns ctx.Err() or [ErrRaftShutdown].
+// has applied all earlier entries. It proposes no command. It blocks until ctx is done or the
+// server has stopped, waits for job to return, and returns ctx.Err() or [ErrRaftShutdown].
 //
-// The job's context ends with ctx and with the leadership, but not with a leadership transfer that
-// fails. It also ends before the FSM restores a snapshot from [Raft.Restore] or
-// [Raft.RestoreBackup], and job is called again after the restore or its rollback. The server does
-// not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that returns
-// by itself is not called again before the next leadership or restore.
-//
-// A leader that learns that its state has diverged ends the context too, and calls job again only
-// once a comparison agrees; see [ComparableFSM].
+// The job's context ends with ctx and with the leadership, but not with a transfer that fails. It
+// also ends before a restore, even the job's own, and when the leader learns that it has diverged.
+// job is called again after the restore or its rollback, or once a comparison agrees. The server
+// does not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that
+// returns by itself is not called again before the next leadership or restore.
 //
 // Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
-// restore, and meet another state than the job has seen. A job that restores ends its own context.
+// restore, and meet another state than the job has seen.
 //
-// A deposed leader may not know it yet, so its job can overlap with its successor's. Send token with
-// each request to another system, and let that system refuse a token below the highest that it has
-// seen. The token is the index of a committed entry of this leadership, after its last restore, so
-// every later leader and every successful restore has a higher one.
-//
-// While the clocks are right, tokens also rise in a new cluster that restores a backup, and after a
-// recovery by raftctl, by raftnode, or by [RecoverCluster] without an FSM, which names the limits.
-// They start again in a cluster or group that is created anew without a restore. A service without
-// commands and without a join list is created anew if lost disks leave it no majority, as one does
-// in a cluster of two.
+// A deposed leader may not know it yet, so its job can overlap with its successor's. Send token
+// with each request to another system, which must refuse a token below the highest that it has
+// seen. The token is the index of a committed entry, so every later leader and restore has a higher
+// one. docs/guides/state-machines.md says what holds for recoveries and new clusters.
 func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
 	r.hasJobs.Store(true)
 	for ctx.Err() == nil {

@@ -37,37 +37,18 @@ type Tx struct {
 const maxTimerSize = 64 << 10
 
 // After sets the timer with the given name, which applies the command once, after the delay d. It
-// replaces any pending timer or lease of that name. Timers are part of the replicated state: they
-// outlast restarts and changes of the leader, and fire late while there is no leader. For something
-// that a client keeps alive, use [Tx.Lease].
+// replaces any pending timer or lease of that name. For something that a client keeps alive, use
+// [Tx.Lease].
 //
-// The leader fires the timer. The time depends on how that server has learned of the timer:
-//
-//   - Normally it has received the log entry right after its creation. It then waits until d has
-//     really passed, whatever any wall clock shows.
-//   - After a restart, a snapshot or catching up, it does not know the timer's age. It then waits
-//     for d or one minute, whichever is shorter, from when it loads the timer. For the rest of d it
-//     trusts the wall clocks. For example, a one-hour timer that is loaded after 20 minutes fires
-//     40 minutes later, and an overdue one fires a minute later.
-//
-// The timers that a server loads when its process starts fire in the order of their deadlines, so a
-// short one may wait for up to a minute behind a long one. While the servers' clocks differ by at
-// most five seconds, the timer's command sees no Time before tx.Time plus d.
-//
-// A timer of the first kind fires at most six seconds late, because up to a minute of d counts only
-// from the commit. One of the second kind, which includes an entry that arrives over five seconds
-// late, follows a correction of the clock within five seconds. It waits at most five seconds more
-// than the longer of d and a minute, and within that bound is late by the lag of the leader's
-// clock. Any timer is also late by a pause of the process or the machine, and behind a backlog: in
-// a round trip, up to 256 more timers fire than were set in the one before, and up to 1,024 more
-// keys expire than were added. A server that restarts more than once a minute fires no timer of a
-// minute or more, and no loaded one with a later deadline.
+// Timers are part of the replicated state, so they outlast restarts and changes of the leader. The
+// leader fires a timer once d has really passed, normally at most six seconds late. A leader that
+// has the timer from a restart or a snapshot trusts the wall clocks for all but a minute of d, so a
+// fast clock can fire it early. docs/reference/raftstate.md has the bounds, and the order of
+// timers.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that
-// only sets the timers, and one that does the work and may fail. If the command panics in the
-// leader's dry run, the leader logs that, and tries again every minute. After a restore, a timer of
-// a new version waits until all servers have that version. Other timers overtake both.
+// only sets the timers, and one that does the work and may fail.
 //
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
