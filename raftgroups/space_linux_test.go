@@ -1,13 +1,9 @@
 package raftgroups
 
 import (
-	"errors"
-	"fmt"
 	"os"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -17,16 +13,8 @@ import (
 
 // smallVolume returns a directory on a file system of 64 MiB, which only this process sees.
 func smallVolume(t *testing.T) string {
-	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		need.Missing(t, need.Mount, fmt.Errorf("needs the right to mount a tmpfs: %w", err))
-	}
-	t.Cleanup(func() { must(t, unix.Close(config)) })
-	must(t, errors.Join(unix.FsconfigSetString(config, "size", "64m"), unix.FsconfigCreate(config)))
-	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
-	must(t, err)
-	t.Cleanup(func() { must(t, unix.Close(mount)) })
-	dir := fmt.Sprintf("/proc/%d/fd/%d/data", os.Getpid(), mount)
+	root, _ := need.Tmpfs(t, 64<<20, 0)
+	dir := root + "/data"
 	must(t, os.Mkdir(dir, 0o700))
 	return dir
 }

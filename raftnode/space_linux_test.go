@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -102,23 +100,10 @@ func serveValues(addr, dir string, join []string) {
 	}
 }
 
-// smallDisk creates a detached tmpfs, which cannot outlive the test. It returns a path that child
-// processes can use, and a function that resizes the tmpfs. inodes limits the number of inodes; 0
-// means no limit.
+// smallDisk returns a path on a disk of diskSize, and a function that resizes the disk.
 func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
-	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		need.Missing(t, need.Mount, fmt.Errorf("needs the right to mount a tmpfs: %w", err))
-	}
-	t.Cleanup(func() { must(t, unix.Close(config)) })
-	must(t, unix.FsconfigSetString(config, "size", strconv.Itoa(diskSize)), unix.FsconfigSetString(config, "nr_inodes", strconv.Itoa(inodes)),
-		unix.FsconfigCreate(config))
-	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
-	must(t, err)
-	t.Cleanup(func() { must(t, unix.Close(mount)) })
-	return fmt.Sprintf("/proc/%d/fd/%d/data", os.Getpid(), mount), func(size int) {
-		must(t, unix.FsconfigSetString(config, "size", strconv.Itoa(size)), unix.FsconfigReconfigure(config))
-	}
+	root, resize := need.Tmpfs(t, diskSize, inodes)
+	return root + "/data", resize
 }
 
 // writeWhile writes through all servers at once, with one client per server. Each client passes its

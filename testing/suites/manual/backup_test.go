@@ -3,6 +3,7 @@ package manual
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -100,11 +102,11 @@ func TestBackupScript(t *testing.T) {
 	})
 
 	run("on a full disk it deletes parts, and then the oldest", func(t *testing.T, s *shelf) {
-		d := s.useTmpfs()
+		fill := s.useTmpfs()
 		old := s.addNights(cluster, 5)
 		s.add(cluster, "raftctl-1.part")
 		s.add(cluster, "raftctl-2.part")
-		must(t, d.fill())
+		fill()
 		s.succeeds("9", cluster.url)
 		s.has(append(old, "kv-*-6.snap")...)
 		s.succeeds("9", cluster.url)
@@ -112,10 +114,10 @@ func TestBackupScript(t *testing.T) {
 	})
 
 	run("on a full disk the two newest whole backups stay", func(t *testing.T, s *shelf) {
-		d := s.useTmpfs()
+		fill := s.useTmpfs()
 		old := s.addNights(cluster, 4)
 		must(t, os.Truncate(filepath.Join(s.dir, old[3]), 1000))
-		must(t, d.fill())
+		fill()
 		s.fails("is full", "1", cluster.url) // raftctl leaves a quarter free, so the room of one backup is too little
 		s.has(old[1:]...)
 	})
@@ -130,18 +132,18 @@ func TestBackupScript(t *testing.T) {
 	})
 
 	run("a backup that can't fit costs only one other", func(t *testing.T, s *shelf) {
-		d, growing := s.useTmpfs(), startSource(t, false)
+		fill, growing := s.useTmpfs(), startSource(t, false)
 		old := s.addNights(growing, 5)
-		must(t, d.fill())
+		fill()
 		growing.grow(2 << 20)
 		s.fails("is full", "5", growing.url)
 		s.has(old[1:]...)
 	})
 
 	run("on a full disk a wiped cluster deletes none of the old one", func(t *testing.T, s *shelf) {
-		d := s.useTmpfs()
+		fill := s.useTmpfs()
 		old := s.addNights(cluster, 5)
-		must(t, d.fill())
+		fill()
 		s.fails("is full", "1", wiped.url)
 		s.has(old...)
 	})
@@ -195,16 +197,16 @@ type shelf struct {
 	bin, dir string
 }
 
-// useTmpfs moves the empty shelf to a disk that can be filled.
-func (s *shelf) useTmpfs() disk {
-	d, err := newTmpfs("")
-	if mayLack(err) {
-		need.Missing(s.t, need.Mount, err)
+// useTmpfs moves the empty shelf to a small disk, and returns a function that fills the disk.
+func (s *shelf) useTmpfs() (fill func()) {
+	const size = 24 << 20
+	root, _ := need.Tmpfs(s.t, size, 0)
+	s.dir = root + "/backups"
+	return func() {
+		if err := os.WriteFile(root+"/filler", make([]byte, size), 0o600); !errors.Is(err, syscall.ENOSPC) {
+			s.t.Fatalf("the disk is not full: %v", err)
+		}
 	}
-	must(s.t, err)
-	s.t.Cleanup(d.close)
-	s.dir = fmt.Sprintf("/proc/%d/fd/%d/backups", os.Getpid(), d.tmpfs.Fd())
-	return d
 }
 
 func (s *shelf) add(from *source, name string) (path string) {

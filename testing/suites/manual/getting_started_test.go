@@ -85,9 +85,9 @@ func otherAddress(t *testing.T) func(string) string {
 }
 
 var (
-	block  = regexp.MustCompile("(?ms)^```(sh|go)\n(.*?)^```$")
-	file   = regexp.MustCompile("`(\\w+\\.go)`:\n\n$")
-	prints = regexp.MustCompile(`(?m)^(.*\S)\s+# prints (.*)$`)
+	fileOrCommands = regexp.MustCompile("(?ms)^```(sh|go)\n(.*?)^```$")
+	file           = regexp.MustCompile("`(\\w+\\.go)`:\n\n$")
+	prints         = regexp.MustCompile(`(?m)^(.*\S)\s+# prints (.*)$`)
 )
 
 // script turns a guide into a shell script that does what a reader would. The script runs the
@@ -95,7 +95,7 @@ var (
 func script(guide string) string {
 	var b strings.Builder
 	b.WriteString("set -x\n")
-	for _, m := range block.FindAllStringSubmatchIndex(guide, -1) {
+	for _, m := range fileOrCommands.FindAllStringSubmatchIndex(guide, -1) {
 		kind, text := guide[m[2]:m[3]], guide[m[4]:m[5]]
 		if kind == "sh" {
 			b.WriteString(prints.ReplaceAllString(text, `[ "$$($1)" = "$2" ]`))

@@ -201,7 +201,7 @@ func startAPIServer(t *testing.T) *apiServer {
 	peer, err2 := child.FreeAddr()
 	api, err3 := child.FreeAddr()
 	signer, err4 := rsa.GenerateKey(rand.Reader, 2048)
-	authority, err5 := certs.NewAuthority(authorityName)
+	authority, err5 := certs.NewAuthority("authority")
 	must(t, errors.Join(err1, err2, err3, err4, err5))
 	issued, err := authority.Issue("api")
 	must(t, err)
