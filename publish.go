@@ -591,10 +591,10 @@ type leaderWatch = handoff.Watch[LeaderInfo]
 // server has stopped, waits for job to return, and returns ctx.Err() or [ErrRaftShutdown].
 //
 // The job's context ends with ctx and with the leadership, but not with a transfer that fails. It
-// also ends before a restore, even the job's own, and when the leader learns that it has diverged.
-// job is called again after the restore or its rollback, or once a comparison agrees. The server
-// does not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that
-// returns by itself is not called again before the next leadership or restore.
+// also ends before a restore, even the job's own, when the leader raises its indexes after a
+// recovery, and while it has diverged. job is called again afterwards. The server does not wait for
+// the job, but one call of RunAsLeader never runs it twice at a time. A job that returns by itself
+// is called again only in those cases.
 //
 // Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
 // restore, and meet another state than the job has seen.

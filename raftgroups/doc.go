@@ -1,6 +1,6 @@
 // Package raftgroups runs thousands of Raft groups in one process. The groups of a [Host] share one
-// port, one connection to each other host, their heartbeats, and the fsyncs of one log. Each group
-// is an ordinary [raftnode.Node]:
+// port, their connections to each other host, their heartbeats, and the fsyncs of one log. Each
+// group is an ordinary [raftnode.Node]:
 //
 //	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000", Secret: secret})
 //	...

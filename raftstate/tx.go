@@ -11,8 +11,8 @@ import (
 // Apply directly can pass a Tx of its own, on which After, Lease and Cancel do nothing.
 type Tx struct {
 	// Index is the index of the command's log entry. It rises from command to command, also across
-	// a restore or a recovery, so it can serve as an ID or a fencing token. It has the limits of
-	// the tokens of [raft.Raft.RunAsLeader].
+	// a restore and most recoveries, so it can serve as an ID or a fencing token. It has the limits
+	// of the tokens of [raft.Raft.RunAsLeader].
 	Index uint64
 
 	// Time is the time at which the leader appended the entry, in UTC. It is the same on all
@@ -42,9 +42,9 @@ const maxTimerSize = 64 << 10
 //
 // Timers are part of the replicated state, so they outlast restarts and changes of the leader. The
 // leader fires a timer once d has really passed, normally at most six seconds late. A leader that
-// has the timer from a restart or a snapshot trusts the wall clocks for all but a minute of d, so a
-// fast clock can fire it early. docs/reference/raftstate.md has the bounds, and the order of
-// timers.
+// has the timer from a restart or a catch-up waits up to a minute again, and trusts the wall clocks
+// for the rest, so a fast clock can fire it early. docs/reference/raftstate.md has the bounds, and
+// the order of timers.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that
@@ -69,8 +69,9 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 // times during d, and at least every 250 ms, so a lease may end that much later. The leader also
 // sends heartbeats at least sixteen times during d, even in an idle group.
 //
-// A transfer of the leadership adds no time, but a server that has loaded the lease from its log or
-// a snapshot counts d from then.
+// A transfer of the leadership normally adds no time, but a server that has loaded the lease from
+// its log or a snapshot counts d from then. Only the leader knows of a gap without an election, so
+// a transfer right after one can end a lease whose holder could not renew.
 //
 // A service that is released must take Lease up in a new version, which bars its older binaries.
 func (tx *Tx) Lease(name string, d time.Duration, command any) {
