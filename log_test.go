@@ -369,6 +369,9 @@ func TestLogCacheHolds(t *testing.T) {
 // LogCache limits its size in bytes too, so that a few large entries cannot use much memory.
 func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	c := newTestCache(t, 100, NewInmemStore())
+	if got := c.recent.maxBytes; got != 64<<20 {
+		t.Errorf("a new cache may hold %d bytes, want the documented 64 MiB", got)
+	}
 	c.recent = newEntryRing(100, 1000)
 	for i := uint64(1); i <= 20; i++ {
 		if err := c.StoreLog(&Log{Index: i, Data: make([]byte, 200-64), Extensions: make([]byte, 10)}); err != nil {

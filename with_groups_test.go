@@ -193,6 +193,41 @@ func TestPauseOfAllProcessesCausesNoElection(t *testing.T) {
 	}
 }
 
+// Processes that are paused again and again, as on a starved machine, cause no election. That
+// holds even if no two of them ever run at the same time.
+func TestStarvedProcessesCauseNoElection(t *testing.T) {
+	lease := DefaultConfig().LeaderLeaseTimeout
+	for _, tt := range []struct {
+		starved []ServerID // in the order in which they run; n1 leads
+		pause   time.Duration
+	}{
+		{[]ServerID{"n1"}, lease / 5},
+		{[]ServerID{"n2"}, lease / 5},
+		{[]ServerID{"n3", "n2", "n1"}, lease / 5},
+		{[]ServerID{"n3", "n2", "n1"}, 5 * lease},
+	} {
+		g := newIdleGroup(t)
+		g.leader.apply("x")
+		for _, id := range tt.starved {
+			g.nodes[id].pause()
+		}
+		for range 50 {
+			g.pass(tt.pause)
+			for _, id := range tt.starved {
+				g.nodes[id].resume()
+				g.pass(lease / 30)
+				g.nodes[id].pause()
+			}
+		}
+		for _, id := range tt.starved {
+			g.nodes[id].resume()
+		}
+		if g.pass(5 * time.Second); g.leader.raft.state != Leader || g.leader.raft.hardState.term != 2 {
+			t.Errorf("after pauses of %v for %v, n1 is %v of term %d", tt.starved, tt.pause, g.leader.raft.state, g.leader.raft.hardState.term)
+		}
+	}
+}
+
 // If a process is paused, the pause is not mistaken for a slow disk, a slow leader or slow voters.
 func TestPauseIsBlamedOnNobody(t *testing.T) {
 	stopAll := func(g *idleGroup) {

@@ -256,7 +256,12 @@ func TestNodeLeadershipLost(t *testing.T) {
 		lost := old.Apply([]byte("lost"), 0)
 		verify := old.VerifyLeader()
 		barrier := old.Barrier(0)
+		second := make(chan error, 1)
+		go func() { second <- outcome(lost) }()
 		c.want(lost, raft.ErrLeadershipLost)
+		if err := <-second; !errors.Is(err, raft.ErrLeadershipLost) {
+			t.Errorf("a second goroutine that waits for the future gets %v", err)
+		}
 		c.want(verify, raft.ErrLeadershipLost)
 		c.want(barrier, raft.ErrLeadershipLost)
 		c.leaderOf(c.others(old)...).apply("b")

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -102,6 +104,68 @@ func TestNodeInstallWhileApplying(t *testing.T) {
 		away.fsm.apply.Release()
 		lead.apply("z")
 		c.converge()
+	})
+}
+
+// snapshotStall ends before the sender gives up, whose wait for the reader would stop virtual time.
+const snapshotStall = wireTimeout - 100*time.Millisecond
+
+// stallSnapshot sends a server a snapshot in another's name. Its stream brings no data, and breaks
+// after snapshotStall.
+func (c *cluster) stallSnapshot(from, to *node, term uint64) {
+	req := &raft.InstallSnapshotRequest{
+		ProtocolVersion: 3, ID: []byte(from.id), Addr: []byte(from.addr), SnapshotVersion: 1,
+		Term: term, Leader: []byte(from.addr), LastLogIndex: 99, LastLogTerm: term,
+		Configuration: raft.EncodeConfiguration(c.configuration()), ConfigurationIndex: 1, Size: 1000,
+	}
+	data, source := io.Pipe()
+	go c.net.Join("a stranger").InstallSnapshot(to.id, to.addr, req, new(raft.InstallSnapshotResponse), data)
+	time.AfterFunc(snapshotStall, func() { source.CloseWithError(errors.New("broken")) })
+	c.t.Cleanup(func() { time.Sleep(snapshotStall) })
+	synctest.Wait()
+}
+
+func TestNodeVotesWhileASnapshotStalls(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.stallSnapshot(lead, followers[0], lead.CurrentTerm())
+		req := &raft.RequestVoteRequest{
+			ProtocolVersion: 3, ID: []byte(followers[1].id), Addr: []byte(followers[1].addr),
+			Term: lead.CurrentTerm() + 1, LastLogIndex: 99, LastLogTerm: lead.CurrentTerm(), LeadershipTransfer: true,
+		}
+		start, resp := time.Now(), new(raft.RequestVoteResponse)
+		err := c.net.Join("a candidate").RequestVote(followers[0].id, followers[0].addr, req, resp)
+		if took := time.Since(start); err != nil || !resp.Granted || took >= snapshotStall {
+			t.Errorf("after %v the answer is %+v, %v; want a vote at once", took, resp, err)
+		}
+	})
+}
+
+func TestLeaderDoesNotWaitForASnapshotOfAnOldTerm(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.stallSnapshot(followers[0], lead, lead.CurrentTerm()-1)
+		start := time.Now()
+		if lead.apply("a"); time.Since(start) >= snapshotStall {
+			t.Errorf("the write took %v", time.Since(start))
+		}
+	})
+}
+
+// The store of a server that has installed a snapshot holds no entry. That must not look like a
+// long log, or the server would take one snapshot after the other.
+func TestInstalledSnapshotCallsForNoOther(t *testing.T) {
+	config := func(conf *raft.Config) { conf.TrailingLogs, conf.SnapshotInterval = 0, time.Second }
+	bubble(t, options{config: config}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		away := followers[0]
+		c.lag(lead, away)
+		away.start()
+		c.converge()
+		time.Sleep(time.Minute)
+		if restored, taken := away.fsm.restored.Load(), away.fsm.released.Load(); restored != 1 || taken != 0 {
+			t.Errorf("the server has restored %d snapshots and taken %d, want 1 and 0", restored, taken)
+		}
 	})
 }
 

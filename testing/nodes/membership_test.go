@@ -115,7 +115,9 @@ func TestNodeAddedVoterCounts(t *testing.T) {
 func TestNodePrevIndex(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
-		prev := lead.GetConfiguration().Index()
+		config := lead.GetConfiguration()
+		c.must(config)
+		prev := config.Index()
 		if prev != 1 {
 			t.Fatalf("the first configuration has index %d", prev)
 		}
