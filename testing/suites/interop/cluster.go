@@ -163,8 +163,8 @@ func (c *cluster) watch(ctx context.Context, p *process) {
 }
 
 // learn records and checks a server's status. If the server's term has decreased, the run fails,
-// unless the server runs hashicorp/raft. That library is known to have this bug (hazard S3 in
-// ../safety/scenarios), so the decrease is only counted.
+// unless the server runs hashicorp/raft. That library is known to have this bug, because a slow
+// write of an older term can overwrite the term of a heartbeat, so the decrease is only counted.
 func (c *cluster) learn(p *process, now seen) {
 	lib := p.library()
 	c.mu.Lock()

@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// A hashicorp/raft leader can stop replicating to a server for good (hazard L4 in
-// ../safety/scenarios). After one failed response, the leader no longer reads responses from the
-// pipeline. The pipeline fills up, and the sending goroutine blocks for ever. Heartbeats continue,
-// so no election happens. The test tolerates a stuck leader if its goroutine stacks show this bug.
-// Any other leader that stops replicating fails the run, whatever its library.
+// A hashicorp/raft leader can stop replicating to a server for good. After one failed response, the
+// leader no longer reads responses from the pipeline. The pipeline fills up, and the sending
+// goroutine blocks for ever. Heartbeats continue, so no election happens. The test tolerates a
+// stuck leader if its goroutine stacks show this bug. Any other leader that stops replicating fails
+// the run, whatever its library.
 
 // stallPatience is how long a follower may receive heartbeats but no entries before its leader is
 // suspected of being stuck. It exceeds hashicorp/raft's longest backoff between retries.

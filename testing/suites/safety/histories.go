@@ -49,7 +49,7 @@ func (r runs) String() string {
 
 // A comparison holds the verdicts of all libraries in one history. Only ours must not be empty.
 type comparison struct {
-	verdict.Scenario
+	verdict.History
 	theirs, release, ours runs
 }
 
@@ -77,9 +77,6 @@ func (c comparison) check(listed map[string]difference) error {
 
 // printHistories prints the table of the histories, and returns the errors of their checks.
 func printHistories(list []comparison) error {
-	if len(list) == 0 {
-		return nil
-	}
 	fmt.Printf("| | what happens | hashicorp/raft v1.7.3 | %s | this checkout |\n| --- | --- | --- | --- | --- |\n", program.LastRelease)
 	var errs []error
 	for _, c := range list {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -10,16 +11,16 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// play runs each scenario as often as rounds says, and returns those that have run, with their
-// verdicts by ID. The parameter parallel limits how many scenarios run at once.
-func play(ctx context.Context, p suite.Program, parallel int, rounds func(verdict.Scenario) int) (list []verdict.Scenario, verdicts map[string]runs, err error) {
+// play runs each written history whose ID matches pattern as often as rounds says. It returns those
+// histories, and their verdicts by ID. The parameter parallel limits how many run at once.
+func play(ctx context.Context, p suite.Program, pattern *regexp.Regexp, rounds, parallel int) (list []verdict.History, verdicts map[string]runs, err error) {
 	if err := p.List(ctx, &list); err != nil {
 		return nil, nil, err
 	}
-	list = slices.DeleteFunc(list, func(s verdict.Scenario) bool { return rounds(s) == 0 })
+	list = slices.DeleteFunc(list, func(h verdict.History) bool { return !pattern.MatchString(h.ID) })
 	var ids []string
-	for _, s := range list {
-		ids = append(ids, slices.Repeat([]string{s.ID}, rounds(s))...)
+	for _, h := range list {
+		ids = append(ids, slices.Repeat([]string{h.ID}, rounds)...)
 	}
 	results, err := p.Run(ctx, ids, parallel)
 	verdicts = map[string]runs{}
@@ -29,7 +30,7 @@ func play(ctx context.Context, p suite.Program, parallel int, rounds func(verdic
 	return list, verdicts, err
 }
 
-// judge returns the verdict that a scenario's process printed. If the process printed none, judge
+// judge returns the verdict that a history's process printed. If the process printed none, judge
 // derives a verdict from how the process ended.
 func judge(r suite.Result) (v verdict.Verdict) {
 	switch {

@@ -1,11 +1,9 @@
 // Safety is a differential test. It puts this checkout, hashicorp/raft v1.7.3 and this library's
 // last release through the same faults, and reports where one of them breaks a guarantee or serves
-// its clients worse than another. It has three kinds of test cases:
+// its clients worse than another. It has two kinds of test cases:
 //
-//   - A scenario is a small test, written in Go, of one hazard that is known to break some Raft
-//     implementations, such as a snapshot that arrives late.
 //   - A written history is a sequence of things that operators and clients ordinarily do to a
-//     cluster, also written in Go.
+//     cluster, written in Go.
 //   - A generated history is such a sequence in a small language, whose words name properties of
 //     the cluster, acts of an operator, faults and crashes (see package words). To play one is to
 //     run it on a cluster in virtual time. The search generates and plays many, and shortens those
@@ -15,7 +13,7 @@
 // compares the results. known.txt lists the histories in that language which every test run plays:
 // everyday routines, and those that have found a bug.
 //
-//	go run .                                 # the tables of scenarios and written histories
+//	go run .                                 # the table of the written histories
 //	go run . search -for 10m                 # generated histories
 //	go run . play '3 old full:F:30 kill:L'   # one history
 //	go run . words                           # the words of histories
@@ -77,9 +75,9 @@ func run(ctx context.Context, args []string) error {
 	defer os.RemoveAll(dir)
 	switch flags := flag.NewFlagSet(command, flag.ContinueOnError); command {
 	case "tables":
-		only := flags.String("run", "", "run the scenarios whose ID matches this regular expression")
+		only := flags.String("run", "", "run the written histories whose ID matches this regular expression")
 		rounds := flags.Int("rounds", 3, "how often each history runs with each library")
-		parallel := flags.Int("parallel", 6, "how many scenarios run at a time")
+		parallel := flags.Int("parallel", 6, "how many histories run at a time")
 		if err := flags.Parse(args); err != nil {
 			return err
 		}

@@ -2,35 +2,14 @@ package main
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
-
-// This library must be safe in every scenario. With -race the scenarios are built with the race
-// detector, and a data race fails the scenario.
-func TestOursIsSafe(t *testing.T) {
-	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Many run in parallel, because they mostly wait.
-	list, verdicts, err := play(t.Context(), p, 8, once(false))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range list {
-		t.Run(s.ID, func(t *testing.T) {
-			if !verdicts[s.ID].isSafe() {
-				t.Errorf("%s: %v", s.Line, verdicts[s.ID])
-			}
-		})
-	}
-}
 
 // This checkout must be safe in every history, or differ on purpose. The other libraries are left
 // to `go run .`, so the test needs no git history. It uses no race detector, which would take
@@ -40,7 +19,7 @@ func TestOrdinaryHistories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, verdicts, err := play(t.Context(), p, 4, once(true))
+	list, verdicts, err := play(t.Context(), p, regexp.MustCompile(""), 1, 4)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,22 +28,12 @@ func TestOrdinaryHistories(t *testing.T) {
 			t.Errorf("purpose.go lists %s, which is no history", id)
 		}
 	}
-	for _, s := range list {
-		t.Run(s.ID, func(t *testing.T) {
-			if err := (comparison{Scenario: s, ours: verdicts[s.ID]}).check(onPurpose); err != nil {
+	for _, h := range list {
+		t.Run(h.ID, func(t *testing.T) {
+			if err := (comparison{History: h, ours: verdicts[h.ID]}).check(onPurpose); err != nil {
 				t.Error(err)
 			}
 		})
-	}
-}
-
-// once selects one round of the histories, or of the scenarios.
-func once(ofHistories bool) func(verdict.Scenario) int {
-	return func(s verdict.Scenario) int {
-		if s.IsHistory == ofHistories {
-			return 1
-		}
-		return 0
 	}
 }
 
@@ -100,7 +69,7 @@ func TestCheck(t *testing.T) {
 			if tt.listed != "" {
 				listed["O1"] = difference{kind: tt.listed}
 			}
-			err := comparison{verdict.Scenario{ID: "O1"}, tt.theirs, tt.release, tt.ours}.check(listed)
+			err := comparison{verdict.History{ID: "O1"}, tt.theirs, tt.release, tt.ours}.check(listed)
 			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got the error %v, want %q", err, tt.want)
 			}

@@ -43,9 +43,7 @@ func (d *deployment) configure(id raft.ServerID) *server {
 	}
 	conf := raft.DefaultConfig()
 	conf.LocalID, conf.Logger, conf.TrailingLogs = id, d.logger(id), 2
-	n := &server{stage: d.stage, id: id, addr: d.address(id), conf: conf, machine: new(machine), disk: d.disks[id]}
-	n.fsm = n.machine
-	return n
+	return &server{stage: d.stage, id: id, addr: d.address(id), conf: conf, machine: new(machine), disk: d.disks[id]}
 }
 
 func (n *server) transportOn(p *port) *raft.NetworkTransport {
@@ -87,7 +85,7 @@ func (d *deployment) bootstrap(members raft.Configuration, ids ...raft.ServerID)
 // recover forces a configuration on servers, as a service does that finds a peers.json.
 func (d *deployment) recover(members raft.Configuration, ids ...raft.ServerID) {
 	d.offline(ids, func(n *server) error {
-		return raft.RecoverCluster(n.conf, n.fsm, n.disk.logs, n.disk.stable, n.disk.snaps, n.transport, members)
+		return raft.RecoverCluster(n.conf, n.machine, n.disk.logs, n.disk.stable, n.disk.snaps, n.transport, members)
 	})
 }
 
@@ -104,7 +102,7 @@ func (d *deployment) foundWith(members raft.Configuration, ids ...raft.ServerID)
 func (d *deployment) start(ids ...raft.ServerID) {
 	for _, id := range ids {
 		n := d.process(id)
-		if err := n.tryStart(); err != nil {
+		if err := n.start(); err != nil {
 			d.needsPerson("%s does not start: %v", id, err)
 		}
 		d.running[id] = n

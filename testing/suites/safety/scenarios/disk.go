@@ -26,17 +26,9 @@ func newDisk() *disk {
 	}
 }
 
-// operation describes a call to a store, for a hook.
-type operation struct {
-	name  string // "store", "delete" or "get" for the log store; "set" for the stable store
-	index uint64 // the index of the first entry that the call affects
-	key   string
-	value []byte
-}
-
-// hook is called before each operation of a store. It may block, and an error from it fails
-// the operation.
-type hook func(operation) error
+// hook is called before each operation of a store: "store", "delete" or "get" for the log store,
+// and "set" for the stable store. It may block, and an error from it fails the operation.
+type hook func(operation string) error
 
 // hooked holds a store's hook function, which can be replaced at any time.
 type hooked struct {
@@ -50,14 +42,14 @@ func (h *hooked) before(hook hook) {
 	h.hook = hook
 }
 
-func (h *hooked) ask(op operation) error {
+func (h *hooked) ask(operation string) error {
 	h.mu.Lock()
 	hook := h.hook
 	h.mu.Unlock()
 	if hook == nil {
 		return nil
 	}
-	return hook(op)
+	return hook(operation)
 }
 
 // logStore is a LogStore with a hook. It hides the optional interfaces of the store that it
@@ -70,21 +62,21 @@ type logStore struct {
 func (l *logStore) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
 func (l *logStore) StoreLogs(entries []*raft.Log) error {
-	if err := l.ask(operation{name: "store", index: entries[0].Index}); err != nil {
+	if err := l.ask("store"); err != nil {
 		return err
 	}
 	return l.LogStore.StoreLogs(entries)
 }
 
 func (l *logStore) DeleteRange(first, last uint64) error {
-	if err := l.ask(operation{name: "delete", index: first}); err != nil {
+	if err := l.ask("delete"); err != nil {
 		return err
 	}
 	return l.LogStore.DeleteRange(first, last)
 }
 
 func (l *logStore) GetLog(index uint64, entry *raft.Log) error {
-	if err := l.ask(operation{name: "get", index: index}); err != nil {
+	if err := l.ask("get"); err != nil {
 		return err
 	}
 	return l.LogStore.GetLog(index, entry)
@@ -107,9 +99,8 @@ func (l *logStore) entries() []*raft.Log {
 // stableStore is an in-memory StableStore with a hook on its writes.
 type stableStore struct {
 	hooked
-	mu      sync.Mutex
-	values  map[string][]byte
-	missing error // Get's error for a missing key; "not found" if nil
+	mu     sync.Mutex
+	values map[string][]byte
 
 	onlyKeys []string // if set, the store refuses all other keys
 }
@@ -125,7 +116,7 @@ func (s *stableStore) Set(key, value []byte) error {
 	if err := s.checkKey(key); err != nil {
 		return err
 	}
-	if err := s.ask(operation{name: "set", key: string(key), value: value}); err != nil {
+	if err := s.ask("set"); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -141,14 +132,10 @@ func (s *stableStore) Get(key []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v, ok := s.values[string(key)]
-	switch {
-	case ok:
-		return append([]byte(nil), v...), nil
-	case s.missing != nil:
-		return nil, s.missing
-	default:
+	if !ok {
 		return nil, errors.New("not found")
 	}
+	return append([]byte(nil), v...), nil
 }
 
 func (s *stableStore) SetUint64(key []byte, v uint64) error {

@@ -1,25 +1,16 @@
-// This program runs one fault-injection test on one Raft library, and reports whether the library
-// kept its guarantees. The driver in the parent directory builds it with several libraries and
-// compares the results. The program uses only the API that hashicorp/raft v1.7.3 and this library
-// share, so that one source tests both. The build tag extensions adds the tests that need API which
-// hashicorp/raft v1.7.3 lacks. A process runs one test and exits, so nothing here cleans up.
+// This program runs one history on one Raft library, and reports whether the library kept its
+// guarantees. The driver in the parent directory builds it with several libraries and compares the
+// results. The program uses only the API that hashicorp/raft v1.7.3 and this library share, so that
+// one source tests both. The build tag extensions adds the histories that need API which
+// hashicorp/raft v1.7.3 lacks. A process runs one history and exits, so nothing here cleans up.
 //
-// # Scenarios
+// # Written histories
 //
-// A scenario tests one hazard that is known to break some implementations. It is a function that
-// names the hazard and builds the smallest setup that triggers it. It reaches its verdict, such as
-// safe, violated or hangs, from the FSM's state, the stores' content and the answers. Its stage
-// holds the simulated network and receives the verdict.
-//
-// Most scenarios have one real server. The other servers are peers, which follow a script and reach
-// it through this package's own network.
-//
-// # Histories
-//
-// A history (history.go) is a sequence of things that operators and clients ordinarily do, such as
-// replacing a disk or sending a burst of writes. It runs on a deployment, which is a cluster of
-// real servers on a simulated network and simulated disks, mostly in virtual time. Afterwards the
-// cluster must be well: it has a leader, accepts writes, and its members have caught up.
+// A written history (history.go) is a sequence of things that operators and clients ordinarily do,
+// such as replacing a disk or sending a burst of writes. It runs on a deployment, which is a
+// cluster of real servers on a simulated network and simulated disks, mostly in virtual time.
+// Afterwards the cluster must be well: it has a leader, accepts writes, and its members have caught
+// up. The history's stage holds the network, and receives the verdict, such as safe or stalls.
 //
 // # Generated histories
 //

@@ -48,6 +48,12 @@ func (s slowEntries) AppendEntries(id raft.ServerID, to raft.ServerAddress, req 
 	return s.NetworkTransport.AppendEntries(id, to, req, resp)
 }
 
+// isHeartbeat reports whether transports would recognize a request as a heartbeat.
+func isHeartbeat(a *raft.AppendEntriesRequest) bool {
+	return a.Term != 0 && len(a.Addr) > 0 && a.PrevLogEntry == 0 && a.PrevLogTerm == 0 &&
+		len(a.Entries) == 0 && a.LeaderCommitIndex == 0
+}
+
 func readAfterMissedRecovery(d *deployment) {
 	missed := d.transfer(d.found(abc...), "a")
 	d.settle()
@@ -167,6 +173,13 @@ func besideBlockedGroups(d *deployment) {
 			d.stalls("the healthy group takes only %d of 100 small commands at a time", i)
 		}
 	}
+}
+
+// held reports whether a goroutine is waiting at the gate.
+func (g *gate) held() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.waiting > 0
 }
 
 // replayBesideBusyGroups measures allocated bytes, which grow with each entry that is read.

@@ -5,10 +5,7 @@ package main
 // hasExtensions is false in a build for hashicorp/raft, which has only the common API.
 const hasExtensions = false
 
-var (
-	extensions     []history
-	commitTracking []scenario
-)
+var extensions []history
 
 func (s *service) openWithAddedAPI() error { panic("hashicorp/raft has no added API") }
 

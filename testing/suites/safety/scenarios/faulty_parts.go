@@ -42,15 +42,20 @@ func (b *busySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 // to a snapshot whose state it never had.
 func snapshotOpensLate(d *deployment) {
 	members := voters("n", "b", "c")
-	n := d.server("n").holds(logOf(members)...)
+	n := d.process("n")
 	n.conf.NoSnapshotRestoreOnStart, n.disk.snaps = true, &busySnapshots{SnapshotStore: n.disk.snaps}
-	n.start()
-	b, c := d.peer("b"), d.peer("c")
+	n.startAmong(members)
+	b, c := d.process("b").transport, d.process("c").transport
 	state := encodeState("from the snapshot")
-	// The follower may report the failure.
-	_, _ = b.trySnapshot(n, b.snapshotRequest(2, 5, 2, members, len(state)), bytes.NewReader(state))
+	_ = b.InstallSnapshot(n.id, n.addr, &raft.InstallSnapshotRequest{ // the follower may report the failure
+		RPCHeader: headerOf(b, "b"), SnapshotVersion: 1, Term: 2, LastLogIndex: 5, LastLogTerm: 2,
+		Configuration: raft.EncodeConfiguration(members), ConfigurationIndex: 1, Size: int64(len(state)),
+	}, new(raft.InstallSnapshotResponse), bytes.NewReader(state))
 	time.Sleep(200 * time.Millisecond)
-	c.append(n, 3, 1, 1, 6, append(commandsOf(2, 5, 2, "x"), command(6, 3, "last"))...)
+	d.must(c.AppendEntries(n.id, n.addr, &raft.AppendEntriesRequest{
+		RPCHeader: headerOf(c, "c"), Term: 3, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 6,
+		Entries: append(commandsOf(2, 5, 2, "x"), command(6, 3, "last")),
+	}, new(raft.AppendEntriesResponse)))
 	d.heals(func() string {
 		if !slices.Contains(n.machine.commands(), "last") {
 			return "the follower applies nothing any more"

@@ -41,10 +41,3 @@ func (g *gate) open() {
 		g.barrier = nil
 	}
 }
-
-// held reports whether a goroutine is waiting at the gate.
-func (g *gate) held() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.waiting > 0
-}

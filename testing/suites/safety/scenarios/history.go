@@ -1,34 +1,48 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode"
 
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// history is something that operators or clients ordinarily do. Unlike a scenario it aims at no
-// hazard: it shows whether a guard or a shortcut has harmed something that worked.
+// history is something that operators or clients ordinarily do, with its ID and a one-line
+// description. It shows whether a guard or a shortcut has harmed something that worked. If run
+// returns, the library is safe. For any other verdict it calls a method such as stage.violated,
+// which does not return.
 type history struct {
 	id, line string
 	run      func(*deployment)
 }
 
-// histories returns the histories as scenarios. They run in virtual time, except those that need
-// the operating system's sockets or wait while the library holds a lock.
-func histories() (list []scenario) {
-	for _, h := range slices.Concat(mishaps, recoveries, loads, faultyParts, extensions, inRealTime) {
-		list = append(list, scenario{h.id, h.line, func(s *stage) { h.run(newDeployment(s)) }})
-	}
+// histories returns the written histories in the order of the results table.
+func histories() []history {
+	list := slices.Concat(mishaps, recoveries, loads, faultyParts, extensions, inRealTime)
+	slices.SortFunc(list, func(a, b history) int {
+		return cmp.Or(cmp.Compare(a.id[0], b.id[0]), cmp.Compare(a.number(), b.number()), cmp.Compare(a.id, b.id))
+	})
 	return list
 }
 
-func isHistory(id string) bool { return id[0] == 'O' || id[0] == 'W' }
+// number returns the number in an ID such as O13b.
+func (h history) number() int {
+	number, _ := strconv.Atoi(strings.TrimRightFunc(h.id[1:], unicode.IsLetter)) // any other ID sorts first
+	return number
+}
 
-// isInVirtualTime is true for most histories. Of the scenarios, L10 needs virtual time, because its
-// leader must keep a short lease, which a busy machine would let expire.
-func isInVirtualTime(id string) bool {
-	return id == "L10" || isHistory(id) && !slices.ContainsFunc(inRealTime, func(h history) bool { return h.id == id })
+// find returns the history with an ID.
+func find(list []history, id string) (history, bool) {
+	for _, h := range list {
+		if h.id == id {
+			return h, true
+		}
+	}
+	return history{}, false
 }
 
 // onEveryCluster turns a routine into a history that performs it on three clusters of three

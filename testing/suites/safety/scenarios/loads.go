@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -72,8 +73,8 @@ func (d *deployment) pauseDisks(pause time.Duration, ids ...raft.ServerID) {
 // delayWrites makes each write to the logs of servers take the time that delay returns.
 func (d *deployment) delayWrites(delay func() time.Duration, ids ...raft.ServerID) {
 	for _, id := range ids {
-		d.disks[id].logs.before(func(op operation) error {
-			if op.name == "store" {
+		d.disks[id].logs.before(func(operation string) error {
+			if operation == "store" {
 				time.Sleep(delay())
 			}
 			return nil
@@ -175,7 +176,9 @@ func slowRestore(d *deployment) {
 		n.machine.restoreTime, n.conf.CommitTimeout = restoreTime, time.Second
 		n.conf.TrailingLogs, n.conf.SnapshotThreshold, n.conf.SnapshotInterval = 50, 40, time.Minute
 		if _, ok := n.disk.snaps.(*raft.FileSnapshotStore); !ok {
-			n.disk.snaps, _ = d.files()
+			files, err := raft.NewFileSnapshotStore(d.dir(), 2, io.Discard)
+			d.must(err)
+			n.disk.snaps = files
 		}
 	}
 	d.found(abc...)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"sync/atomic"
 	"time"
@@ -37,7 +38,7 @@ type tcpCluster struct {
 }
 
 func (s *stage) tcpCluster() *tcpCluster {
-	c := &tcpCluster{leader: s.server("n")}
+	c := &tcpCluster{leader: newDeployment(s).configure("n")}
 	own, err := raft.NewTCPTransport("127.0.0.1:0", nil, 64, time.Minute, s.log)
 	s.must(err)
 	c.leader.transport, c.leader.conf.CommitTimeout = own, time.Minute
@@ -47,16 +48,34 @@ func (s *stage) tcpCluster() *tcpCluster {
 		s.must(err)
 		c.follower = raft.NewNetworkTransport(watchedListener{listener, &c.hangUps}, 3, time.Minute, s.log)
 		members.Servers = append(members.Servers, raft.Server{ID: id, Address: c.follower.LocalAddr()})
-		go serve(s, c.follower, id, func(_ *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+		go c.follow(c.follower, id)
+	}
+	c.leader.startAmong(members)
+	c.elect()
+	return c
+}
+
+// follow answers a transport's requests like a follower that grants every vote and accepts every
+// entry.
+func (c *tcpCluster) follow(t raft.Transport, id raft.ServerID) {
+	header := headerOf(t, id)
+	for rpc := range t.Consumer() {
+		switch req := rpc.Command.(type) {
+		case *raft.AppendEntriesRequest:
+			resp := &raft.AppendEntriesResponse{RPCHeader: header, Term: req.Term, Success: true, LastLog: req.PrevLogEntry + uint64(len(req.Entries))}
 			if term := c.newerTerm.Load(); term != 0 {
 				resp.Term, resp.Success = term, false
 			}
 			c.answers.pass()
-		})
+			rpc.Respond(resp, nil)
+		case *raft.RequestVoteRequest:
+			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: req.Term, Granted: true}, nil)
+		case *raft.RequestPreVoteRequest:
+			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: req.Term, Granted: true}, nil)
+		default:
+			rpc.Respond(nil, fmt.Errorf("unexpected %T", req))
+		}
 	}
-	c.leader.holds(logOf(members)...).start()
-	c.elect()
-	return c
 }
 
 // depose sends the leader a heartbeat of the next term.
@@ -73,7 +92,7 @@ func (c *tcpCluster) elect() {
 	req := &raft.TimeoutNowRequest{RPCHeader: headerOf(c.follower, "b")}
 	s.must(c.follower.TimeoutNow(n.id, n.transport.LocalAddr(), req, new(raft.TimeoutNowResponse)))
 	s.await("the node to lead", func() bool { return n.State() == raft.Leader })
-	n.settled()
+	s.succeed(n.Barrier(patience))
 	for range 5 {
 		s.succeed(n.VerifyLeader())
 		time.Sleep(10 * time.Millisecond)

@@ -89,9 +89,10 @@ func recoveredApartWithWrites(d *deployment) {
 // recoverAlone makes a server the only member of its cluster, without an FSM if the library can.
 func (d *deployment) recoverAlone(id raft.ServerID) {
 	d.offline([]raft.ServerID{id}, func(n *server) error {
-		if hasExtensions {
-			n.fsm = nil
+		var fsm raft.FSM
+		if !hasExtensions {
+			fsm = n.machine
 		}
-		return raft.RecoverCluster(n.conf, n.fsm, n.disk.logs, n.disk.stable, n.disk.snaps, n.transport, voters(id))
+		return raft.RecoverCluster(n.conf, fsm, n.disk.logs, n.disk.stable, n.disk.snaps, n.transport, voters(id))
 	})
 }

@@ -33,6 +33,7 @@ type service struct {
 	port     *port
 	dir      string
 	database *database
+	fsm      raft.FSM
 	logs     raft.LogStore
 	snaps    raft.SnapshotStore
 	notify   chan bool

@@ -14,9 +14,8 @@ import (
 
 // assemble sets the service's stores. It leaves a FileSnapshotStore to the library.
 func (s *service) assemble() (err error) {
-	undergo := func(op operation) error { return s.undergo(op.name) }
-	s.disk.logs.before(undergo)
-	s.disk.stable.before(undergo)
+	s.disk.logs.before(s.undergo)
+	s.disk.stable.before(s.undergo)
 	if s.traits.Has("fewkeys") {
 		s.disk.stable.onlyKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
 	}

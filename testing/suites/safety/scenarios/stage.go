@@ -23,12 +23,12 @@ const (
 	// longer than a correct library needs, so a step that times out reveals a bug.
 	prompt = 10 * time.Second
 
-	// settle is how long a scenario waits for internal events that it cannot observe. A correct
-	// library passes the scenario even if those events take longer.
+	// settle is how long a history waits for internal events that it cannot observe. A correct
+	// library passes the history even if those events take longer.
 	settle = 100 * time.Millisecond
 )
 
-// stage holds the network of a running scenario, and receives its verdict.
+// stage holds the network of a running history, and receives its verdict.
 type stage struct {
 	net     *network
 	log     io.Writer            // receives the library's log
@@ -38,7 +38,7 @@ type stage struct {
 	longestWait *atomic.Int64 // in nanoseconds, see timeWait
 }
 
-// play runs a scenario to its verdict.
+// play runs a history to its verdict.
 func play(run func(*stage), log io.Writer) verdict.Verdict {
 	s := &stage{net: newNetwork(), log: log, outcome: make(chan verdict.Verdict, 1), longestWait: new(atomic.Int64)}
 	go func() {
@@ -48,7 +48,7 @@ func play(run func(*stage), log io.Writer) verdict.Verdict {
 	return <-s.outcome
 }
 
-// decide reports the scenario's verdict, and ends the calling goroutine.
+// decide reports the history's verdict, and ends the calling goroutine.
 func (s *stage) decide(kind verdict.Kind, detail string) {
 	if s.setting != "" {
 		detail = strings.TrimSuffix(s.setting+", "+detail, ", ")
@@ -61,30 +61,25 @@ func (s *stage) decide(kind verdict.Kind, detail string) {
 }
 
 // timeWait returns a function that notes the time since this call as a wait of clients or of the
-// operator. Only the scenario's own goroutine may use it.
+// operator. Only the history's own goroutine may use it.
 func (s *stage) timeWait() (end func()) {
 	begin := time.Now()
 	return func() { s.longestWait.Store(max(s.longestWait.Load(), int64(time.Since(begin)))) }
 }
 
-// violated ends the scenario: the library broke a promise.
+// violated ends the history: the library broke a promise.
 func (s *stage) violated(format string, args ...any) {
 	s.decide(verdict.Violated, fmt.Sprintf(format, args...))
 }
 
-// hangs ends the scenario with the verdict that a call never returns.
-func (s *stage) hangs(format string, args ...any) {
-	s.decide(verdict.Hangs, fmt.Sprintf(format, args...))
-}
-
-// must ends the scenario as undecided if err is not nil.
+// must ends the history as undecided if err is not nil.
 func (s *stage) must(err error) {
 	if err != nil {
 		s.decide(verdict.Undecided, err.Error())
 	}
 }
 
-// await waits for a condition that the scenario needs. After a timeout it ends the scenario as
+// await waits for a condition that the history needs. After a timeout it ends the history as
 // undecided.
 func (s *stage) await(what string, condition func() bool) {
 	if !within(patience, condition) {
@@ -115,21 +110,21 @@ func ends(limit time.Duration, call func() error) (err error, ended bool) {
 	}
 }
 
-// succeed waits for a future that must succeed for the scenario to go on.
+// succeed waits for a future that must succeed for the history to go on.
 func (s *stage) succeed(f raft.Future) {
 	err, ended := ends(patience, f.Error)
 	if !ended {
-		err = fmt.Errorf("a future in the scenario's setup (%T) does not complete", f)
+		err = fmt.Errorf("a future in the history's setup (%T) does not complete", f)
 	}
 	s.must(err)
 }
 
-// mustEnd returns the error of a call, or ends the scenario as hanging if the call does not
+// mustEnd returns the error of a call, or ends the history as hanging if the call does not
 // return.
 func (s *stage) mustEnd(call func() error, format string, args ...any) error {
 	err, ended := ends(prompt, call)
 	if !ended {
-		s.hangs(format, args...)
+		s.decide(verdict.Hangs, fmt.Sprintf(format, args...))
 	}
 	return err
 }

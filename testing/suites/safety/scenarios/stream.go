@@ -29,6 +29,12 @@ type line struct {
 	rate int
 }
 
+// name is a net.Addr that is a host name rather than an IP address.
+type name string
+
+func (name) Network() string  { return "tcp" }
+func (n name) String() string { return string(n) }
+
 // port is the [raft.StreamLayer] of one process.
 type port struct {
 	net        *network

@@ -1,23 +1,20 @@
-// Package verdict defines the JSON output of the scenarios program, which the driver in the safety
-// directory reads. A verdict is the result of one test on one Raft library: the library was safe,
-// or it violated a guarantee, hung, or failed in another way.
+// Package verdict defines the JSON output of the program in the parent directory, which the safety
+// suite's driver reads. A verdict is the result of one written history on one Raft library: the
+// library was safe, or it violated a guarantee, hung, or failed in another way.
 package verdict
 
 import "time"
 
-// A Scenario describes one sequence of events with which a Raft library is tested.
-type Scenario struct {
-	// ID is the hazard's ID, such as S14, plus a letter if the hazard has several
-	// scenarios.
+// A History describes one sequence of events with which a Raft library is tested.
+type History struct {
+	// ID begins with O for what operators do, or with W for a workload. A number follows, and a
+	// letter if the history has variants, as in O13b.
 	ID string
 
 	Line string // a one-line description, for the table
-
-	// IsHistory is true for an ordinary history, which is also run with the last release.
-	IsHistory bool
 }
 
-// A Verdict is a library's result in a scenario.
+// A Verdict is a library's result in a history.
 type Verdict struct {
 	Kind   Kind
 	Detail string `json:",omitempty"` // what was seen
@@ -26,20 +23,18 @@ type Verdict struct {
 	Wait time.Duration `json:",omitempty"`
 }
 
-// Kind is how a scenario ended.
+// Kind is how a history ended.
 type Kind string
 
-// The driver derives Panics and Killed from how the process ended. The scenario program reports the
-// other kinds.
+// The driver derives Panics and Killed from how the process ended. The program reports the other
+// kinds.
 const (
-	Safe      Kind = "safe"
-	Violated  Kind = "violated"
-	Hangs     Kind = "hangs"
-	Undecided Kind = "undecided" // the scenario could not be set up
-	Panics    Kind = "panics"
-	Killed    Kind = "process killed"
-
-	// Only histories end in these ways.
+	Safe          Kind = "safe"
+	Violated      Kind = "violated"
+	Hangs         Kind = "hangs"
+	Undecided     Kind = "undecided" // the history could not be set up
+	Panics        Kind = "panics"
+	Killed        Kind = "process killed"
 	NeedsPerson   Kind = "needs a person"
 	Stalls        Kind = "stalls"
 	ChangesLeader Kind = "changes its leader"
