@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -210,28 +211,46 @@ func (c *cluster) peakUse(id string) func() pacing.Use {
 
 func TestEntriesForASlowHostStayWithinTheBudget(t *testing.T) {
 	const size, entry, slack = 1 << 20, 16 << 10, 512 << 10
-	virtual(t, func(c *cluster) {
-		c.config.MemoryBudget = size
-		c.start(abc...)
-		groups := c.found(12, abc...)
-		for _, group := range groups {
-			c.lead("a", group)
-		}
-		c.hosts["c"].beforeSync(func() error { time.Sleep(time.Second); return nil })
-		peak := c.peakUse("a")
-		for range 16 {
-			for _, group := range groups {
-				must(c, c.propose("a", group, entry))
+	for _, tt := range []struct {
+		name       string
+		begin, end func(c *cluster)
+	}{
+		{"slow disk", func(c *cluster) { c.hosts["c"].beforeSync(func() error { time.Sleep(time.Second); return nil }) }, func(*cluster) {}},
+		{"restart", func(c *cluster) { c.kill("c") }, func(c *cluster) { c.start("c") }},
+		{"full disk", func(c *cluster) {
+			c.hosts["c"].drive.SetBefore(func(op, _ string) error { return map[string]error{"write": syscall.ENOSPC}[op] })
+		}, func(c *cluster) { c.hosts["c"].drive.SetBefore(func(_, _ string) error { return nil }) }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if tt.name != "slow disk" {
+				need.Slow(t)
 			}
-		}
-		c.await("the slow host", time.Minute, func() bool {
-			return !slices.ContainsFunc(groups, func(g string) bool { return c.hosts["c"].fsms[g].Load() < 17 })
+			virtual(t, func(c *cluster) {
+				c.config.MemoryBudget = size
+				c.start(abc...)
+				groups := c.found(12, abc...)
+				for _, group := range groups {
+					c.lead("a", group)
+				}
+				tt.begin(c)
+				peak := c.peakUse("a")
+				for range 16 {
+					for _, group := range groups {
+						must(c, c.propose("a", group, entry))
+					}
+				}
+				tt.end(c)
+				c.hosts["c"].beforeSync(func() error { time.Sleep(time.Second); return nil }) // so that samples see the catch-up
+				c.await("the slow host", time.Minute, func() bool {
+					return !slices.ContainsFunc(groups, func(g string) bool { return c.hosts["c"].fsms[g].Load() < 17 })
+				})
+				if u := peak(); u.Cache > size/8+slack || u.Current > size/4+3*entry || u.CatchUp > size/8+slack || u.CatchUp == 0 {
+					c.Errorf("the leader has held %+v", u)
+				}
+				c.await("the whole budget", time.Minute, func() bool { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse() == pacing.Use{} })
+			})
 		})
-		if u := peak(); u.Cache > size/8+slack || u.Current > size/4+3*entry || u.CatchUp > size/8+slack || u.CatchUp == 0 {
-			t.Errorf("the leader has held %+v", u)
-		}
-		c.await("the whole budget", time.Minute, func() bool { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse() == pacing.Use{} })
-	})
+	}
 }
 
 func TestGroupsShareTheSnapshotSendRate(t *testing.T) {
