@@ -149,6 +149,7 @@ func testAnyHost(t *testing.T) {
 		{"GET", "/accounts/a/b", "", "400 the name of an account"},
 		{"GET", "/accounts/ann", "", "200 5\n"},
 		{"GET", "/fleet/", "", "&lt;d&gt;"},
+		{"GET", "/fleet/report", "", `"ID":"d"`},
 		{"POST", "/fleet/init", "", "401 "},
 		{"POST", "/fleet/retire/d", "wrong", "401 "},
 		{"GET", "/raft/groups/directory-of-2/backup", "wrong", "403 "},

@@ -2,20 +2,24 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"html"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftadmin"
 )
@@ -41,6 +45,45 @@ func serveOnLoopback(t *testing.T, h http.Handler) string {
 
 func send(method, url, token string) string {
 	return sendOver(http.DefaultTransport, method, url, token)
+}
+
+// The program takes its addresses and its token from the flags, and ends at an interrupt.
+func TestProgramServesUntilItIsInterrupted(t *testing.T) {
+	need.Slow(t)
+	if runtime.GOOS == "windows" {
+		t.Skip("a process cannot send an interrupt on Windows")
+	}
+	dir, addresses := t.TempDir(), child.FreeAddrs(t, 3)
+	tokenFile := filepath.Join(dir, "token")
+	if err := os.WriteFile(tokenFile, []byte("\uFEFFsecret\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	defer func(args []string, flags *flag.FlagSet) { os.Args, flag.CommandLine = args, flags }(os.Args, flag.CommandLine)
+	flag.CommandLine = flag.NewFlagSet("ledger", flag.ExitOnError)
+	os.Args = []string{"ledger", "-id", "h1", "-zone", "z", "-dir", filepath.Join(dir, "data"), "-token-file", tokenFile,
+		"-raft", addresses[0], "-http", addresses[1], addresses[0], addresses[2]}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		main()
+	}()
+
+	url := "http://" + addresses[1] + "/fleet/discard/7"
+	await(t, "401 ", func() string { return send("POST", url, "wrong") })
+	await(t, `there is no shard "7"`, func() string { return send("POST", url, "secret") })
+
+	// An interrupt that comes before main listens for it must not end the test binary.
+	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)
+	defer stop()
+	self, _ := os.FindProcess(os.Getpid()) // cannot fail on Unix
+	await(t, "ended", func() string {
+		select {
+		case <-ended:
+			return "ended"
+		default:
+			return fmt.Sprint("running; the interrupt has the error ", self.Signal(os.Interrupt))
+		}
+	})
 }
 
 func readProcedures(t *testing.T) string {
