@@ -8,8 +8,6 @@
 //
 //	go build -o .bin/stall ./tools/stall
 //	go test -exec "$PWD/.bin/stall" -count 20 -run TestRaftctl ./raftadmin
-//
-// Tests that call [pauses.Skip] are skipped.
 package main
 
 import (
@@ -20,11 +18,8 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"time"
-
-	"github.com/hashicorp/raft/internal/testkit/pauses"
 )
 
 const pause = 1100 * time.Millisecond
@@ -40,7 +35,6 @@ func main() {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[1], os.Args[2:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.Env = append(os.Environ(), pauses.Variable+"="+strconv.Itoa(os.Getpid()))
 	if err := cmd.Start(); err != nil {
 		log.Fatal(err)
 	}
