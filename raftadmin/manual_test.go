@@ -361,7 +361,7 @@ PATH=$GOBIN:$PATH
 `
 
 // tlsArguments matches what docs/README.md tells operators without TLS to leave out.
-var tlsArguments = regexp.MustCompile(` -tls \S+| \$\(cacert\)`)
+var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls )\S+| \$\(cacert\)`)
 
 // dryRun matches the commands that exit with 2 because they lack -yes.
 var dryRun = regexp.MustCompile(`(?m)^ *raftctl (restore [^-]|remove \$server ).*$`)

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/testing/internal/typecheck"
+	"github.com/hashicorp/raft/internal/testkit/typecheck"
 )
 
 // The lines that each mutant replaces must still exist in the source, exactly once.
