@@ -136,19 +136,17 @@ func commandCases() []testCase {
 // readCases returns the cases in which clients make linearizable reads on the leader.
 func readCases() []testCase {
 	entrants := []entrant{
-		limit, {peer: "upstream", method: "verify"},
+		{peer: "upstream", method: "verify"},
 		{peer: "ours", method: "verify"}, {peer: "ours", method: "readindex"}, {peer: "ours", method: "lease"},
 	}
 	var all []testCase
-	add := func(table string, w workload, entrants []entrant) {
-		for _, clients := range []int{1, 64} {
-			w.name, w.clients = "read", clients
-			all = append(all, testCase{table, fmt.Sprintf("c%d", clients), w, entrants})
-		}
+	for _, clients := range []int{1, 64} {
+		column := fmt.Sprintf("c%d", clients)
+		all = append(all,
+			testCase{"read/quiet", column, workload{name: "read", clients: clients}, entrants},
+			testCase{"read/writers", column, workload{name: "read", clients: clients, writers: 16}, entrants},
+		)
 	}
-	add("read/quiet", workload{}, entrants)
-	// The baseline, peers/limit, cannot mix reads with writes.
-	add("read/writers", workload{writers: 16}, entrants[1:])
 	return all
 }
 
@@ -175,9 +173,6 @@ func groupCases() []testCase {
 			// most disks.
 			if groups > 100 {
 				entrants = []entrant{pebble, oursShared}
-			}
-			if w.name == "write" {
-				entrants = slices.Insert(entrants, 0, limit)
 			}
 			all = append(all, testCase{"groups/" + w.name, fmt.Sprintf("g%d", groups), w, entrants})
 		}

@@ -18,13 +18,13 @@ func TestCasesAreDistinct(t *testing.T) {
 	}
 }
 
-// The baseline program peers/limit takes part in every case in which three nodes write without
-// snapshots, and in every read-only case. The baseline is the first entrant, so that the tables show the
-// other results as fractions of the baseline's result.
+// The baseline program peers/limit takes part in every case in which three nodes of one cluster
+// write without snapshots. The baseline is the first entrant, so that the tables show the other
+// results as fractions of the baseline's result.
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load
-		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.writers == 0 && w.state == 0
+		want := w.name == "write" && w.nodes == 0 && w.groups == 0 && w.state == 0
 		if got := c.entrants[0] == limit; got != want {
 			t.Errorf("%s has the entrants %v; the limit should be the first: %t", c.name(), c.entrants, want)
 		}

@@ -44,7 +44,7 @@ func openDisk(s spec) (*disk, error) {
 		return nil, err
 	}
 	const piece = 1 << 20
-	for zeros, at := newBuffer(piece), 0; !s.Reads && at < d.size; at += piece {
+	for zeros, at := newBuffer(piece), 0; at < d.size; at += piece {
 		if _, err := file.WriteAt(zeros, int64(at)); err != nil {
 			return nil, errors.Join(err, file.Close())
 		}

@@ -9,18 +9,16 @@ import (
 )
 
 // A frame carries one batch, on the network and on disk. Its header holds the length and the
-// checksum of its body. The body is a sequence of commands, each with a header that holds its group
-// and its length.
+// checksum of its body. The body is a sequence of commands, each after its length.
 const (
 	frameHeader   = 8
-	commandHeader = 8
+	commandHeader = 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendCommand appends a command for the given group to a frame.
-func appendCommand(frame []byte, group int, command []byte) []byte {
-	frame = binary.LittleEndian.AppendUint32(frame, uint32(group))
+// appendCommand appends a command to a frame.
+func appendCommand(frame []byte, command []byte) []byte {
 	frame = binary.LittleEndian.AppendUint32(frame, uint32(len(command)))
 	return append(frame, command...)
 }
@@ -47,13 +45,13 @@ func verifyFrames(data []byte) (frames, length int, err error) {
 	return frames, length, nil
 }
 
-// applyFrames applies each command of the frames to the machine of its group.
-func applyFrames(frames []byte, machines []load.Machine) {
+// applyFrames applies each command of the frames to the machine.
+func applyFrames(frames []byte, machine *load.Machine) {
 	for len(frames) > 0 {
 		end := frameLength(frames)
 		for body := frames[frameHeader:end]; len(body) > 0; {
-			next := commandHeader + binary.LittleEndian.Uint32(body[4:])
-			machines[binary.LittleEndian.Uint32(body)].Apply(body[commandHeader:next])
+			next := commandHeader + binary.LittleEndian.Uint32(body)
+			machine.Apply(body[commandHeader:next])
 			body = body[next:]
 		}
 		frames = frames[end:]

@@ -30,11 +30,10 @@ type leader struct {
 	watcher   sync.WaitGroup
 
 	// The mutex guards the fields of this block.
-	mu        sync.Mutex
-	open      *batch
-	inFlight  int // This many batches are being committed.
-	nextGroup int
-	buffers   [][]byte // These buffers are free for new frames.
+	mu       sync.Mutex
+	open     *batch
+	inFlight int      // This many batches are being committed.
+	buffers  [][]byte // These buffers are free for new frames.
 
 	// These fields need no lock, because batches are committed in order and only one batch uses the
 	// fields at a time.
@@ -68,15 +67,11 @@ func (l *leader) openBatch() {
 }
 
 // propose returns when the leader and a follower have flushed the command and the leader has
-// applied it. In a read benchmark the command is ignored, and propose returns when a follower has
-// answered.
+// applied it.
 func (l *leader) propose(command []byte) error {
 	l.mu.Lock()
 	b := l.open
-	if !l.Reads {
-		b.frame = appendCommand(b.frame, l.nextGroup, command)
-		l.nextGroup = (l.nextGroup + 1) % l.Groups
-	}
+	b.frame = appendCommand(b.frame, command)
 	if b.calls++; b.calls == l.BatchSize {
 		l.commitOpenBatch()
 	}
@@ -127,7 +122,7 @@ func (l *leader) commitOpenBatch() {
 		b.err = l.awaitAck(b.number)
 	}
 	if b.err == nil {
-		applyFrames(b.frame, l.machines)
+		applyFrames(b.frame, l.machine)
 	}
 	b.previous = nil // Otherwise the chain would keep all batches in memory.
 	b.applied.Done()
@@ -137,12 +132,8 @@ func (l *leader) commitOpenBatch() {
 	l.buffers = append(l.buffers, b.frame)
 }
 
-// store sends a frame to the followers and flushes it to the leader's disk. In a read benchmark,
-// store only sends the frame to one follower, because that follower and the leader form a majority.
+// store sends a frame to the followers and flushes it to the leader's disk.
 func (l *leader) store(frame []byte) error {
-	if l.Reads {
-		return l.followers[0].write(frame)
-	}
 	for _, follower := range l.followers {
 		if err := follower.write(frame); err != nil {
 			return fmt.Errorf("sending a frame to a follower: %w", err)
@@ -152,19 +143,17 @@ func (l *leader) store(frame []byte) error {
 }
 
 // awaitAck waits until at least one follower has acknowledged the batch with the given number.
-func (l *leader) awaitAck(number int) (err error) {
+func (l *leader) awaitAck(number int) error {
 	for max(l.acked[0], l.acked[1]) < number {
-		ready := [2]bool{true, false}
-		if !l.Reads {
-			if ready, err = readable(l.followers); err != nil {
-				return err
-			}
+		ready, err := readable(l.followers)
+		if err != nil {
+			return err
 		}
 		for i, follower := range l.followers {
 			if !ready[i] {
 				continue
 			}
-			n, err := follower.read(l.acks[:], l.spins())
+			n, err := follower.read(l.acks[:])
 			if err != nil {
 				return fmt.Errorf("waiting for a follower's acknowledgement: %w", err)
 			}

@@ -23,29 +23,27 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Writes and reads succeed in one process and in three, and reads cause no flush. The odd number of
-// clients checks that a run ends even if its last batch never fills.
+// Writes succeed in one process and in three. The odd number of clients checks that a run ends even
+// if its last batch never fills.
 func TestMeasure(t *testing.T) {
 	for _, f := range []load.Flags{
-		{Workload: "write", Processes: 1, Clients: 1, Size: 256},
-		{Workload: "write", Processes: 3, Clients: 64, Size: 256},
-		{Workload: "write", Processes: 3, Clients: 1001, Size: 256, Groups: 100},
-		{Workload: "write", Processes: 1, Clients: 64, Size: 64 << 10},
-		{Workload: "read", Processes: 1, Clients: 64, Size: 256},
-		{Workload: "read", Processes: 3, Clients: 1, Size: 256},
+		{Processes: 1, Clients: 1, Size: 256},
+		{Processes: 3, Clients: 64, Size: 256},
+		{Processes: 3, Clients: 1001, Size: 256},
+		{Processes: 1, Clients: 64, Size: 64 << 10},
 	} {
-		t.Run(fmt.Sprintf("%s/processes=%d/clients=%d/size=%d", f.Workload, f.Processes, f.Clients, f.Size), func(t *testing.T) {
+		t.Run(fmt.Sprintf("processes=%d/clients=%d/size=%d", f.Processes, f.Clients, f.Size), func(t *testing.T) {
 			f.Nodes, f.Time, f.Dir = 3, 20*time.Millisecond, t.TempDir()
 			m, err := measure(f)
-			if err != nil || m["rate"] <= 0 || f.Workload == "read" && m["flushes"] > 0 {
-				t.Errorf("got the metrics %v and the error %v, want a positive rate, and no flush for reads", m, err)
+			if err != nil || m["rate"] <= 0 {
+				t.Errorf("got the metrics %v and the error %v, want a positive rate", m, err)
 			}
 		})
 	}
 }
 
 func TestUnsupported(t *testing.T) {
-	for _, f := range []load.Flags{{Nodes: 5, Processes: 1}, {Nodes: 3, Processes: 2}, {Nodes: 3, Processes: 1, Writers: 1}} {
+	for _, f := range []load.Flags{{Nodes: 5, Processes: 1}, {Nodes: 3, Processes: 2}, {Nodes: 3, Processes: 1, Groups: 2}} {
 		if _, err := measure(f); !errors.Is(err, load.ErrUnsupported) {
 			t.Errorf("the flags %+v gave the error %v, want ErrUnsupported", f, err)
 		}
@@ -104,8 +102,8 @@ func TestNoAcknowledgementWithoutFlushes(t *testing.T) {
 					}
 				}
 			}
-			if err := c.Propose(make([]byte, 16)); err == nil || c.leader.machines[0].Count() > 0 {
-				t.Errorf("the write returned %v and the leader applied %d commands, want an error and none", err, c.leader.machines[0].Count())
+			if err := c.Propose(make([]byte, 16)); err == nil || c.leader.machine.Count() > 0 {
+				t.Errorf("the write returned %v and the leader applied %d commands, want an error and none", err, c.leader.machine.Count())
 			}
 		})
 	}
@@ -113,7 +111,7 @@ func TestNoAcknowledgementWithoutFlushes(t *testing.T) {
 
 // An incomplete frame is left for later, and a damaged frame is an error.
 func TestVerifyFrames(t *testing.T) {
-	frame := appendCommand(make([]byte, frameHeader), 0, []byte("command"))
+	frame := appendCommand(make([]byte, frameHeader), []byte("command"))
 	fillHeader(frame)
 	data := bytes.Repeat(frame, 3)
 	if frames, length, err := verifyFrames(data[:len(data)-1]); frames != 2 || length != 2*len(frame) || err != nil {

@@ -3,8 +3,7 @@
 //
 // For each batch of commands the leader computes a checksum, sends one frame to each of two
 // followers over TCP, and flushes the frame to its own disk. When a follower has flushed the frame
-// too, the leader applies the commands and wakes their clients. A batch of reads takes one round
-// trip to one follower.
+// too, the leader applies the commands and wakes their clients.
 //
 // The program is not Raft: it has no terms, no timeouts and no log in memory, and a follower
 // applies commands without waiting for a commit index. It also has two advantages over a library.
@@ -27,22 +26,22 @@ func main() {
 		}
 		return
 	}
-	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure})
+	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure})
 }
 
 // loneRate is the highest rate at which clients arrive, whatever -rate says. Each client then has a
 // flush to itself and waits for no other, which is the limit of latency.
 const loneRate = 47
 
-// measure runs the workload "write" or "read". It ignores -store and -method.
+// measure runs the workload "write". It ignores -store.
 func measure(f load.Flags) (_ load.Metrics, err error) {
 	switch {
 	case f.Nodes != 3 || f.Processes != 1 && f.Processes != 3:
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
-	case f.Transport != "" || f.Writers != 0 || f.State != 0:
-		return nil, fmt.Errorf("-transport, -writers and -state: %w", load.ErrUnsupported)
-	case f.Clients < 1 || f.Size < 0 || f.Groups < 0:
-		return nil, errors.New("-clients must be positive, and -size and -groups must not be negative")
+	case f.Transport != "" || f.Groups != 0 || f.State != 0:
+		return nil, fmt.Errorf("-transport, -groups and -state: %w", load.ErrUnsupported)
+	case f.Clients < 1 || f.Size < 0:
+		return nil, errors.New("-clients must be positive, and -size must not be negative")
 	}
 	if f.Rate > 0 {
 		f.Rate, f.Clients = min(f.Rate, loneRate), 1
@@ -52,9 +51,6 @@ func measure(f load.Flags) (_ load.Metrics, err error) {
 	if err := c.start(f); err != nil {
 		return nil, err
 	}
-	if f.Workload == "read" {
-		return load.Read(c, f.Options(), func(int) error { return c.leader.propose(nil) })
-	}
 	return load.Write(c, f.Options())
 }
 
@@ -63,24 +59,15 @@ type spec struct {
 	Dir    string
 	Index  int    // The leader has the index 0.
 	Leader string // A follower connects to this address.
-	Groups int
 
-	Reads     bool // The run consists of reads, so frames carry no commands and are not stored.
 	BatchSize int  // A full batch has this many calls.
 	FrameSize int  // The frame of a full batch has this many bytes.
 	Direct    bool // Writes bypass the page cache.
 }
 
-// spins reports whether the node polls its socket without sleeping. The two nodes that serve a lone
-// reader do, because waking a thread takes longer than their round trip.
-func (s spec) spins() bool { return s.Reads && s.BatchSize == 1 && s.Index < 2 }
-
 // newSpec returns the leader's spec, with the settings that are fastest for the workload.
 func newSpec(f load.Flags) spec {
-	s := spec{Dir: f.Dir, Groups: max(f.Groups, 1), Reads: f.Workload == "read", BatchSize: f.Clients, FrameSize: frameHeader}
-	if s.Reads {
-		return s
-	}
+	s := spec{Dir: f.Dir, BatchSize: f.Clients, FrameSize: frameHeader}
 	// If the clients write little data, the latency of the flush dominates, so all clients share
 	// one direct write. If they write a lot, CPU time matters too. The clients are then split into
 	// two halves: one half prepares a batch while the other half's batch is flushed.

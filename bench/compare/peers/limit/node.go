@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A node holds the disk and the state machines of the leader or of a follower.
+// A node holds the disk and the state machine of the leader or of a follower.
 type node struct {
 	spec
-	disk     *disk
-	machines []load.Machine // Each group has one machine.
+	disk    *disk
+	machine *load.Machine
 }
 
 func newNode(s spec) (*node, error) {
@@ -20,13 +20,13 @@ func newNode(s spec) (*node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("creating the file of node %d: %w", s.Index, err)
 	}
-	return &node{s, d, make([]load.Machine, s.Groups)}, nil
+	return &node{s, d, load.NewMachine()}, nil
 }
 
 // Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and
 // memory are measured per process, not per node.
 func (n *node) Report() (load.Report, error) {
-	return load.Report{State: load.CombinedState(n.machines), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}, nil
+	return load.Report{State: n.machine.State(), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}, nil
 }
 
 // follow runs the node as a follower until the leader closes the connection. The follower
@@ -36,7 +36,7 @@ func (n *node) follow(leader socket) error {
 	buf := newBuffer(max(n.FrameSize, min(maxFrames*n.FrameSize, 4<<20)))
 	acks := make([]byte, len(buf)/frameHeader)
 	for filled := 0; ; {
-		got, err := leader.read(buf[filled:], n.spins())
+		got, err := leader.read(buf[filled:])
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -51,15 +51,13 @@ func (n *node) follow(leader socket) error {
 		if frames == 0 {
 			continue
 		}
-		if !n.Reads {
-			if err := n.disk.flush(buf[:length]); err != nil {
-				return err
-			}
+		if err := n.disk.flush(buf[:length]); err != nil {
+			return err
 		}
 		if err := leader.write(acks[:frames]); err != nil {
 			return err
 		}
-		applyFrames(buf[:length], n.machines)
+		applyFrames(buf[:length], n.machine)
 		filled = copy(buf, buf[length:filled])
 	}
 }

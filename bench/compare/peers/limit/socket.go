@@ -42,17 +42,13 @@ func (s socket) write(data []byte) error {
 }
 
 // read waits for at least one byte. It returns io.EOF when the other side has closed the
-// connection. If spins is set, read keeps the processor busy instead of sleeping.
-func (s socket) read(buf []byte, spins bool) (int, error) {
-	flags := 0
-	if spins {
-		flags = unix.MSG_DONTWAIT
-	}
+// connection.
+func (s socket) read(buf []byte) (int, error) {
 	for {
-		switch n, _, err := unix.Recvfrom(int(s), buf, flags); {
+		switch n, _, err := unix.Recvfrom(int(s), buf, 0); {
 		case n == 0 || err == syscall.ECONNRESET:
 			return 0, io.EOF
-		case err != syscall.EINTR && err != syscall.EAGAIN:
+		case err != syscall.EINTR:
 			return max(n, 0), os.NewSyscallError("recvfrom", err)
 		}
 	}
