@@ -594,7 +594,7 @@ type leaderWatch = handoff.Watch[LeaderInfo]
 // also ends before a restore, even the job's own, when the leader raises its indexes after a
 // recovery, and while it has diverged. job is called again afterwards. The server does not wait for
 // the job, but one call of RunAsLeader never runs it twice at a time. A job that returns by itself
-// is called again only in those cases.
+// is called again only in those cases, or in the next leadership.
 //
 // Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
 // restore, and meet another state than the job has seen.
