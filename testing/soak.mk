@@ -104,4 +104,5 @@ soak/process:
 soak/interop:
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
 soak/stacks:
+	go vet -C bench/compare -tags dragonboat ./peers/dragonboat
 	cd testing/stacks && go vet . && go test -count=1 -timeout 1h .

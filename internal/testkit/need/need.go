@@ -20,7 +20,7 @@ const variable = "RAFT_TEST_REQUIRE"
 const History = "history"
 
 // Mount is the name of the right to mount file systems. .ci/mounts runs the tests of each package
-// that uses this constant as root.
+// that uses this constant or Tmpfs as root.
 const Mount = "mount"
 
 // Tools ends the test unless all of the programs are installed.

@@ -1,3 +1,5 @@
+//go:build linux
+
 package manual
 
 import (
@@ -27,8 +29,6 @@ import (
 )
 
 // This file tests deploy/kv-backup with the real raftctl, and the units that run it.
-
-var deployDir = filepath.Join("..", "..", "..", "deploy")
 
 func TestBackupScript(t *testing.T) {
 	t.Parallel()

@@ -15,6 +15,7 @@ import (
 
 const (
 	repository = "../../.."
+	deployDir  = repository + "/deploy"
 	defaultKV  = repository + "/examples/kv"
 
 	// recovery is how long a cluster may take to become healthy again.

@@ -259,3 +259,24 @@ func TestRestartOfHostsChecksAgainAndStopsAtAFailure(t *testing.T) {
 		t.Errorf("the loop should check n1 twice, and stop there:\n%s", out)
 	}
 }
+
+// A secret that is left beside certificates must not make the functions speak plain HTTP.
+func TestSecretIsUsedOnlyWithoutCertificates(t *testing.T) {
+	functions := readText(t, repository+"/deploy/kv-cluster.sh")
+	for files, want := range map[string]string{
+		"secret": "http", "secret ca.crt": "https", "secret ops.pem": "https", "ca.crt ops.pem": "https", "token": "https",
+	} {
+		if got := paste(t, "touch "+files, functions, "scheme"); got != want+"\n" {
+			t.Errorf("with %s the scheme is %q, want %s", files, got, want)
+		}
+	}
+}
+
+// Restarts of servers that read another file would succeed, and leave the old secret valid.
+func TestSecretIsNotInstalledWhereNoServerReadsIt(t *testing.T) {
+	const ssh = `ssh() { [ "$2" = grep ] || echo "copied to $1"; [ $1 != n2 ]; }`
+	out := paste(t, "touch secret", ssh, "install_secret || echo failed")
+	if !strings.HasPrefix(out, "copied to n1\nn2 does not read") || !strings.HasSuffix(out, "failed\n") {
+		t.Errorf("the function should stop at n2:\n%s", out)
+	}
+}
