@@ -35,8 +35,9 @@ func (n *node) keepState() {
 }
 
 func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
-	for name, tt := range map[string]struct{ hasFSM, failsAtFirst, isNeeded, leads bool }{
-		"a recovery in the log":              {},
+	for name, tt := range map[string]struct{ hasFSM, keepsIndexes, failsAtFirst, isNeeded, leads bool }{
+		"a recovery in the log":              {keepsIndexes: true},
+		"a recovery that raises the indexes": {},
 		"a recovery with an FSM":             {hasFSM: true},
 		"a leader that has yet to commit":    {isNeeded: true},
 		"the server leads before the commit": {isNeeded: true, leads: true},
@@ -54,6 +55,9 @@ func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
 				c.stopAll()
 				c.history.forget()
 				survivor.recoverWith(tt.hasFSM, members(survivor))
+				if tt.keepsIndexes {
+					survivor.keepIndexes()
+				}
 				survivor.start()
 				c.leader().apply("new")
 
