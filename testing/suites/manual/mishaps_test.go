@@ -272,11 +272,10 @@ func TestSecretIsUsedOnlyWithoutCertificates(t *testing.T) {
 	}
 }
 
-// Restarts of servers that read another file would succeed, and leave the old secret valid.
-func TestSecretIsNotInstalledWhereNoServerReadsIt(t *testing.T) {
-	const ssh = `ssh() { [ "$2" = grep ] || echo "copied to $1"; [ $1 != n2 ]; }`
-	out := paste(t, "touch secret", ssh, "install_secret || echo failed")
-	if !strings.HasPrefix(out, "copied to n1\nn2 does not read") || !strings.HasSuffix(out, "failed\n") {
-		t.Errorf("the function should stop at n2:\n%s", out)
+// The secret has come after the functions were loaded, so the server would get flags without files.
+func TestNoServerIsInstalledBesideAnUnusedSecret(t *testing.T) {
+	out := paste(t, "touch secret", "install_server n1 || echo failed")
+	if strings.Contains(out, "ssh ") || !strings.HasSuffix(out, "load them again\nfailed\n") {
+		t.Errorf("the function should only refuse:\n%s", out)
 	}
 }

@@ -108,14 +108,21 @@ func testRoutineWork(t *testing.T, d *deployment) {
 
 	// The timer opens new connections, which must work at each stage.
 	backUp := func() { d.run("ssh backups systemctl start kv-backup") }
-	own, renewal, renewed, revoked := "ops.pem", "certificates.md#replace-the-ca", "ca.crt", "revoked,ca.crt"
+	revoked := "old-ops.pem,ca.crt"
 	if d.hasSecret {
-		own, renewal, renewed, revoked = "secret", "secret.md#replace-the-secret", "secret", "revoked"
+		revoked = "old-secret"
+		d.run("cp secret old-secret")
+		for _, b := range blocksIn(manualSection(t, "secret.md#replace-the-secret")) {
+			d.follow(b) // the step after each block is in prose
+			d.run("for id in $(ids); do install_server $id; done\none_at_a_time restart_server")
+		}
+		d.checkAgreement(members)
+	} else {
+		d.run("cp ops.pem old-ops.pem")
+		replaces(func() { do("certificates.md#replace-the-ca", backUp) }, "ca.crt")
 	}
-	d.run("cp " + own + " revoked")
-	replaces(func() { do(renewal, backUp) }, renewed)
 	if out, err := d.shell("raftctl status -tls " + revoked + " $(addresses)"); err == nil {
-		t.Fatalf("the former %s still works:\n%s", own, out)
+		t.Fatalf("%s still works:\n%s", revoked, out)
 	}
 
 	replaces(func() { do("certificates.md#replace-the-token", nil) }, "token")
