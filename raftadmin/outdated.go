@@ -12,12 +12,14 @@ import (
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
-// This file keeps a server that is older than the previous release from seeming well: its status
+// This file keeps a server that is older than oldestPeer from seeming well: its status
 // may leave faults out. It corrects finished reports, because one that comes from a URL was judged
 // by that handler's code. A second correction changes nothing.
 
 const (
-	previousRelease = raft.Release - 1
+	// oldestPeer is the oldest release that this one can be mixed with. It is not the previous one,
+	// because nobody should have to pass through release 19.
+	oldestPeer = 18
 
 	// unknownRequestText is in the error of a server of this library that does not know the request
 	// for its status. hashicorp/raft hangs up instead.
@@ -26,7 +28,7 @@ const (
 	outdatedText = "a release before" // in the Summary of a corrected report
 )
 
-var outdatedAdvice = fmt.Sprintf("Upgrade to release %d first, with the raftctl of that release: see docs/reference/releases.md.", previousRelease)
+var outdatedAdvice = fmt.Sprintf("Upgrade to release %d first, with the raftctl of that release: see docs/reference/releases.md.", oldestPeer)
 
 // outdated maps the IDs of the servers or hosts that are too old to their releases.
 type outdated map[raft.ServerID]int
@@ -43,7 +45,7 @@ func (o outdated) String() string {
 	if slices.Contains(slices.Collect(maps.Values(o)), releaseNotReported) {
 		subject = words.JoinWithVerb(ids, "seems", "seem") + " to run"
 	}
-	return fmt.Sprintf("%s %s %d, whose faults may go unseen", subject, outdatedText, previousRelease)
+	return fmt.Sprintf("%s %s %d, whose faults may go unseen", subject, outdatedText, oldestPeer)
 }
 
 // refusal returns the reason why no server may be restarted.
@@ -75,7 +77,7 @@ func (o outdated) summarize(health *Health, summary *string) {
 func (r *Report) markOutdated() {
 	old := outdated{}
 	for _, s := range r.Servers {
-		if s.Status != nil && s.Status.Release < previousRelease {
+		if s.Status != nil && s.Status.Release < oldestPeer {
 			old[s.ID] = s.Status.Release
 		} else if strings.Contains(s.Error, unknownRequestText) {
 			old[s.ID] = releaseNotReported
@@ -101,7 +103,7 @@ func (r *hostsReport) findOutdated() outdated {
 	for _, h := range r.Hosts {
 		works := func(g groupVerdict) bool { m := g.member(h.ID); return m != nil && !m.Lapses }
 		takesNoRequests := strings.Contains(h.Error, hostcall.ErrNoHost.Error())
-		if h.hasAnswered() && h.Release < previousRelease || takesNoRequests && slices.ContainsFunc(r.Groups, works) {
+		if h.hasAnswered() && h.Release < oldestPeer || takesNoRequests && slices.ContainsFunc(r.Groups, works) {
 			old[h.ID] = h.Release
 		}
 	}
