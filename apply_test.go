@@ -831,3 +831,54 @@ func TestLogIsWithheldUntilTheFSMMovesOn(t *testing.T) {
 		}
 	}
 }
+
+type (
+	onlyLastDurable struct{ noFSM }
+	onlyRestoreAt   struct{ noFSM }
+	bothMistyped    struct{ noFSM }
+	bothOnAPointer  struct{ noFSM }
+	otherRestoreAt  struct{ noFSM }
+)
+
+func (onlyLastDurable) LastDurable() (uint64, uint64, error)          { return 0, 0, nil }
+func (onlyRestoreAt) RestoreAt(io.ReadCloser, uint64, uint64) error   { return nil }
+func (bothMistyped) LastDurable() (uint64, uint64)                    { return 0, 0 }
+func (bothMistyped) RestoreAt(io.Reader, uint64, uint64) error        { return nil }
+func (*bothOnAPointer) LastDurable() (uint64, uint64, error)          { return 0, 0, nil }
+func (*bothOnAPointer) RestoreAt(io.ReadCloser, uint64, uint64) error { return nil }
+func (otherRestoreAt) RestoreAt(string) error                         { return nil }
+
+func TestPartOfADurableFSMIsRefused(t *testing.T) {
+	for fsm, want := range map[FSM]bool{
+		onlyLastDurable{}: true, &onlyRestoreAt{}: true, bothMistyped{}: true, bothOnAPointer{}: true,
+		&bothOnAPointer{}: false, otherRestoreAt{}: false, nil: false,
+	} {
+		conf, store, snaps := DefaultConfig(), NewInmemStore(), NewInmemSnapshotStore()
+		conf.LocalID, conf.LogOutput = "a", io.Discard
+		_, trans := NewInmemTransport("a")
+		_, atStart := newNode(conf, fsm, store, store, snaps, trans)
+		atRecovery := RecoverCluster(conf, fsm, store, store, snaps, trans, Configuration{Servers: []Server{{Voter, "a", "a"}}})
+		for _, err := range []error{atStart, atRecovery} {
+			if got := err != nil && strings.Contains(err.Error(), "DurableFSM"); got != want {
+				t.Errorf("%T: %v", fsm, err)
+			}
+		}
+	}
+}
+
+type mistypedDigest struct{ noFSM }
+
+func (mistypedDigest) Digest() []byte { return nil }
+
+func TestDigestWithAnotherSignatureGetsAWarning(t *testing.T) {
+	for fsm, want := range map[FSM]bool{mistypedDigest{}: true, nil: false} {
+		var log strings.Builder
+		conf, store := DefaultConfig(), NewInmemStore()
+		conf.LocalID, conf.LogOutput = "a", &log
+		_, trans := NewInmemTransport("a")
+		_, err := newNode(conf, fsm, store, store, NewInmemSnapshotStore(), trans)
+		if err != nil || strings.Contains(log.String(), "ComparableFSM") != want {
+			t.Errorf("%T: %v, and the log:\n%s", fsm, err, &log)
+		}
+	}
+}

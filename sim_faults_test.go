@@ -1053,11 +1053,19 @@ func (s *sim) recoverSurvivors() {
 	}
 	s.runFor(time.Minute) // The messages in flight are lost.
 	n := keepMostComplete(voters[:1+s.rng.IntN(len(voters))])
+	hasNoFSM := s.seed%5 < 2
+	if hasNoFSM {
+		n = 1
+	}
 	last := voters[0].node.disk.lastID()
 	s.check.commitByRecovery(last, last.term)
 	s.check.hasRecovered = true
 	for _, sv := range voters[:n] {
-		s.recoverWith(sv, simList(voters[:n]...))
+		if hasNoFSM {
+			s.recoverWithoutFSM(sv)
+		} else {
+			s.recoverWith(sv, simList(voters[:n]...))
+		}
 		sv.idle = false
 		s.restartIn(sv, s.around(100*time.Millisecond))
 	}
@@ -1116,6 +1124,25 @@ func (s *sim) recoverWith(sv *simServer, c Configuration) {
 		d.numbers[key] = term
 		return err
 	})
+}
+
+// recoverWithoutFSM does what RecoverCluster does with a nil FSM, by the simulator's clock and seed.
+func (s *sim) recoverWithoutFSM(sv *simServer) {
+	s.tracef("# recover %s without an FSM\n", sv.id)
+	s.count("recovery without an FSM")
+	s.offline(sv, func(d *simDisk) error {
+		search, err := searchStores(logbase.ToRecover, sv.node.logs, sv.node.stable, d)
+		if err != nil {
+			return err
+		}
+		search.setFSM(sv.conf, nil)
+		return recoverInLog(sv.conf, search, sv.node.logs, sv.node.stable, simTransport{sv.node}, simList(sv), s.now, s.rng)
+	})
+	d := sv.node.disk
+	entry := d.entry(d.lastID().index)
+	before, _ := d.termBefore(entry.Index)
+	s.check.note(entry, before)
+	s.check.books[sv.id].decided[hardState{entry.Term, serverRef{sv.id, sv.node.addr}}] = true
 }
 
 // The following code adds Raft.Restore to the simulator: a client that calls Restore, the safety

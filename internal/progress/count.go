@@ -43,6 +43,13 @@ func RestoreIndex(last uint64, now time.Time) (index uint64, dueAt time.Time) {
 	return index, now.Add(time.Duration(index-clock) * time.Microsecond)
 }
 
+// RaisedIndex is RestoreIndex for the first start after a recovery. last must be at least the
+// recovery's token. The index is rounded down to the clock, not up, so that a host does not wait
+// for each of its groups.
+func RaisedIndex(last uint64, now time.Time) (index uint64, dueAt time.Time) {
+	return RestoreIndex(last, now.Add(-restoreUnit*time.Microsecond))
+}
+
 // SpansRestore reports whether a restore must lie between two indexes: they are very far apart, or
 // the second is that of a repeated restore's snapshot. Entries that are written during a restore
 // narrow its gap, so half of the gap suffices.

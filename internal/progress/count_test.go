@@ -42,3 +42,15 @@ func TestCountAfterARepeatedRestore(t *testing.T) {
 		t.Errorf("50 million entries count as %d", got)
 	}
 }
+
+// Only a start right after its recovery waits for the clock.
+func TestRaisedIndex(t *testing.T) {
+	term := LeastRestoreIndex(1000, restoredAt)
+	for pause, waits := range map[time.Duration]bool{0: true, 2 * time.Second: false, time.Hour + time.Millisecond: false} {
+		now := restoredAt.Add(pause)
+		index, dueAt := RaisedIndex(term, now)
+		if index <= term || dueAt.After(now) != waits || index > clockIndex(dueAt) || !SpansRestore(1000, index) {
+			t.Errorf("after %v, the index %d follows the term %d, and is due in %v", pause, index, term, dueAt.Sub(now))
+		}
+	}
+}

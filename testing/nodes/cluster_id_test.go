@@ -117,8 +117,6 @@ func (n *node) recoverWith(hasFSM bool, config raft.Configuration) {
 	var fsm raft.FSM
 	if hasFSM {
 		fsm = &journal{id: n.id, history: n.c.history}
-	} else if s, ok := n.snaps.(*raft.InmemSnapshotStore); ok {
-		n.snaps = lastingSnapshots{s}
 	}
 	if err := raft.RecoverCluster(n.conf, fsm, n.logs, n.disk, n.snaps, n.c.net.Join(n.addr), config); err != nil {
 		n.c.t.Fatal(err)

@@ -21,6 +21,7 @@ type jobRun struct {
 	ctx    context.Context
 	token  uint64
 	commit uint64
+	term   uint64
 	state  []string
 }
 
@@ -43,7 +44,7 @@ func (n *node) startJob(work func(context.Context)) *job {
 	go func() {
 		j.result <- r.RunAsLeader(ctx, func(ctx context.Context, token uint64) {
 			j.mu.Lock()
-			j.runs = append(j.runs, jobRun{ctx, token, r.CommitIndex(), fsm.list()})
+			j.runs = append(j.runs, jobRun{ctx, token, r.CommitIndex(), r.CurrentTerm(), fsm.list()})
 			j.mu.Unlock()
 			work(ctx)
 		})
@@ -65,7 +66,7 @@ func (j *job) expect(runs int, state ...string) jobRun {
 	j.c.wait("the job to start", func() bool { return len(j.started()) >= runs })
 	all := j.started()
 	last := all[len(all)-1]
-	if len(all) != runs || !slices.Equal(last.state, state) || last.token > last.commit {
+	if len(all) != runs || !slices.Equal(last.state, state) || last.token > last.commit && last.token != last.term {
 		j.c.t.Fatalf("run %d has begun on %q, with the token %d and the commit index %d; want run %d on %q",
 			len(all), last.state, last.token, last.commit, runs, state)
 	}

@@ -35,9 +35,8 @@ func (n *node) keepState() {
 }
 
 func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
-	for name, tt := range map[string]struct{ hasFSM, keepsIndexes, failsAtFirst, isNeeded, leads bool }{
-		"a recovery in the log":              {keepsIndexes: true},
-		"a recovery that raises the indexes": {},
+	for name, tt := range map[string]struct{ hasFSM, failsAtFirst, isNeeded, leads bool }{
+		"a recovery in the log":              {},
 		"a recovery with an FSM":             {hasFSM: true},
 		"a leader that has yet to commit":    {isNeeded: true},
 		"the server leads before the commit": {isNeeded: true, leads: true},
@@ -55,9 +54,6 @@ func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
 				c.stopAll()
 				c.history.forget()
 				survivor.recoverWith(tt.hasFSM, members(survivor))
-				if tt.keepsIndexes {
-					survivor.keepIndexes()
-				}
 				survivor.start()
 				c.leader().apply("new")
 
@@ -141,7 +137,6 @@ func TestKeptStateIsReplacedAfterARestartWithAnOldSnapshot(t *testing.T) {
 				c.stopAll()
 				c.history.forget()
 				survivor.recoverWith(false, members(survivor))
-				survivor.keepIndexes()
 				survivor.start()
 				c.leader().apply("new")
 				former.keepState()
@@ -187,7 +182,7 @@ func (c *cluster) recoverWithoutTail(isCommitted bool, prepare func(survivor *no
 
 func TestLastServerWithAStateIsNotRemoved(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, former := c.recoverWithoutTail(false, (*node).keepIndexes)
+		survivor, former := c.recoverWithoutTail(false, func(*node) {})
 		survivor.restart()
 		survivor.fsm.persist.Hold() // the snapshot takes half a minute
 		former.start()
@@ -218,7 +213,7 @@ func TestReturningVoterHelpsALeaderWhoseSnapshotsFail(t *testing.T) {
 
 func TestRecoveryDoesNotAcceptAnAbandonedStateSilently(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, former := c.recoverWithoutTail(true, (*node).keepIndexes)
+		survivor, former := c.recoverWithoutTail(true, func(*node) {})
 		survivor.restart()
 		former.fsm.failing.Store(true)
 		former.start()

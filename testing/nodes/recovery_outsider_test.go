@@ -44,9 +44,6 @@ func TestServerThatIsRecoveredIntoARunningClusterDoesNotReplaceItsState(t *testi
 				c.must(c.leaderOf(outsider).Barrier(0))
 				lead.apply("a")
 				outsider.stop()
-				if s, ok := outsider.snaps.(lastingSnapshots); ok {
-					outsider.snaps = s.InmemSnapshotStore // the wrapper can't keep a leader's snapshot of an older term
-				}
 				outsider.recoverWith(true, c.configuration())
 				outsider.conf.HeartbeatTimeout /= 2
 				outsider.conf.LeaderLeaseTimeout /= 2

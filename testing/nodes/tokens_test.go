@@ -5,15 +5,14 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests that indexes keep rising through restores and recoveries.
+// This file tests that tokens keep rising through restores and recoveries.
 
 // recoverLaggard recovers a server that has the command "a" and has missed "lost". It returns that
 // server, still stopped, and the highest index that the cluster has used.
@@ -46,15 +45,9 @@ func (c *cluster) expectAbove(index, used uint64) {
 	}
 }
 
-func (n *node) reportsOldIndexes() bool {
-	return slices.ContainsFunc(n.Status().Problems, func(p raft.Problem) bool {
-		return p.Condition == "snapshots_fail" && strings.Contains(p.Error, "tokens")
-	})
-}
-
 // addAgain adds the other servers to a recovered one. The first keeps its old data.
 func (c *cluster) addAgain(survivor *node) {
-	for i, n := range c.others(survivor) {
+	for i, n := range slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n == survivor }) {
 		if i > 0 {
 			n.wipe()
 		}
@@ -65,118 +58,154 @@ func (c *cluster) addAgain(survivor *node) {
 	}
 }
 
-func TestRecoveryRaisesIndexesBeforeTheFirstCommandAndJob(t *testing.T) {
+// token returns the token that a job gets on a leader.
+func (n *node) token() uint64 {
+	job := n.startJob(untilDone)
+	defer job.cancel()
+	n.c.wait("the job", func() bool { return len(job.started()) > 0 })
+	return job.started()[0].token
+}
+
+// unimplemented is a journal whose Snapshot must not be called.
+type unimplemented struct{ *journal }
+
+func (unimplemented) Snapshot() (raft.FSMSnapshot, error) { panic("not implemented") }
+
+func TestRecoveryKeepsTheLogAndRaisesTheTokens(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		n, used := c.recoverLaggard()
+		n.user = func(j *journal) raft.FSM { return unimplemented{j} }
 		n.start()
-		n.fsm.persist.Hold()
-		job := n.startJob(untilDone)
-		defer job.cancel()
-		c.wait("a leader", func() bool { return n.State() == raft.Leader })
-		write := n.Apply([]byte("b"), 0)
-		if time.Sleep(time.Minute); len(job.started()) > 0 || len(n.fsm.list()) > 1 {
-			t.Fatal("a job or a command has overtaken the snapshot")
+		c.addAgain(c.leader())
+		for range 3 {
+			lead := c.leader()
+			token := lead.token()
+			c.expectAbove(token, used)
+			used = token
+			lead.restart()
 		}
-		n.fsm.persist.Release()
-		c.must(write)
-		c.wait("the job", func() bool { return len(job.started()) > 0 })
-		c.expectAbove(min(write.Index(), job.started()[0].token), used)
-		if n.fsm.restored.Load() > 0 {
-			t.Error("the FSM has restored its own snapshot")
+		c.leader().apply("b")
+		c.expect("a", "b")
+		if first, _ := n.logs.FirstIndex(); first != 1 {
+			t.Errorf("the log begins at %d", first)
 		}
-
-		last := n.LastIndex()
-		n.restart()
-		c.leader().apply("c")
-		if n.LastIndex() != last+2 {
-			t.Errorf("a restart has moved the log from %d to %d", last, n.LastIndex())
-		}
-		c.addAgain(n)
-		c.expect("a", "b", "c")
 	})
 }
 
-// The survivor stops at each stage: before it leads, during Persist, and when the store has the
-// snapshot but the log has not followed.
-func TestRaiseOutlastsRestarts(t *testing.T) {
-	bubble(t, options{sync: time.Millisecond}, func(t *testing.T, c *cluster) {
-		n, used := c.recoverLaggard()
-		n.start()
-		n.restart()
-		n.fsm.persist.Hold()
-		c.wait("a leader", func() bool { return n.State() == raft.Leader })
-		time.Sleep(time.Second)
-		stopped := n.Shutdown()
-		n.fsm.persist.Release()
-		c.must(stopped)
-		n.start()
-		job := n.startJob(untilDone)
-		defer job.cancel()
-		c.expectAbove(job.expect(1, "a").token, used)
+// Each survivor has missed the step before its recovery.
+func TestTokensRiseThroughRestoresAndRecoveries(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		var used uint64
+		next := func() {
+			t.Helper()
+			token := c.leader().token()
+			c.expectAbove(token, used)
+			used = token
+		}
+		for range 3 {
+			lead, followers := c.split()
+			survivor := followers[0]
+			c.converge()
+			survivor.stop()
+			lead.restoreCommands("restored")
+			next()
+			c.stopAll()
+			c.history.forget()
+			survivor.recoverWith(false, members(survivor))
+			survivor.start()
+			next()
+			c.addAgain(survivor)
+		}
 	})
 }
 
-// failingSnapshots is a journal whose Persist closes its sink and fails, while fails is set.
-type failingSnapshots struct {
-	*journal
-	fails *atomic.Bool
+// A lone server leads itself, and must still accept a term of 16 digits.
+func TestRecoveredClusterAddsALoneServer(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		n, _ := c.recoverLaggard()
+		n.start()
+		c.leader()
+		lone := c.add()
+		lone.bootstrap(members(lone))
+		lone.start()
+		c.wait("the lone server to lead", func() bool { return lone.State() == raft.Leader })
+		c.must(n.AddNonvoter(lone.id, lone.addr, 0, 0))
+		c.expect("a")
+	})
 }
 
-func (f failingSnapshots) Snapshot() (raft.FSMSnapshot, error) {
-	if f.fails.Load() {
-		return abortedSnapshot{}, nil
-	}
-	return f.journal.Snapshot()
+// withoutClusterField makes the network drop the cluster ID from a leader's requests.
+func withoutClusterField(c *cluster) {
+	c.net.Intercept(func(m rafttest.Message) error {
+		switch req := m.Request.(type) {
+		case *raft.AppendEntriesRequest:
+			req.Cluster = 0
+		case *raft.InstallSnapshotRequest:
+			req.Cluster = 0
+		}
+		return nil
+	})
 }
 
-type abortedSnapshot struct{}
-
-func (abortedSnapshot) Release() {}
-
-func (abortedSnapshot) Persist(sink raft.SnapshotSink) error {
-	_, err := io.WriteString(sink, "[]")
-	return errors.Join(err, sink.Close(), errors.New("the state is locked"))
-}
-
-func (n *node) failSnapshots() *atomic.Bool {
-	fails := new(atomic.Bool)
-	fails.Store(true)
-	n.user = func(j *journal) raft.FSM { return failingSnapshots{j, fails} }
-	return fails
-}
-
-func TestSurvivorServesUntilItsSnapshotSucceeds(t *testing.T) {
-	for name, isJoined := range map[string]bool{"alone": false, "with members": true} {
+// Two survivors are recovered by mistake, and each takes a write. The second then adds the first.
+func TestLaterRecoveryErasesNoOtherSurvivor(t *testing.T) {
+	for name, prepare := range map[string]func(*cluster){
+		"with cluster IDs":          func(*cluster) {},
+		"with stores that lack one": func(c *cluster) { c.nodes[0].isOld, c.nodes[1].isOld = true, true },
+		"with requests without one": withoutClusterField,
+	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, options{}, func(t *testing.T, c *cluster) {
-				n, used := c.recoverLaggard()
-				fails := n.failSnapshots()
-				n.start()
-				job := n.startJob(untilDone)
-				defer job.cancel()
-				first := job.expect(1, "a")
-				n.apply("b")
-				if isJoined {
-					for _, other := range c.others(n) {
-						other.wipe()
+			bubble(t, options{size: 2}, func(t *testing.T, c *cluster) {
+				c.leader().apply("a")
+				c.expect("a")
+				c.stopAll()
+				prepare(c)
+				for _, n := range c.nodes {
+					time.Sleep(10 * time.Minute)
+					var stable raft.StableStore = n.disk
+					if n.isOld {
+						stable = withoutClusterKey{n.disk}
 					}
-					c.addAgain(n)
+					if err := raft.RecoverCluster(n.conf, nil, n.logs, stable, n.snaps, c.net.Join(n.addr), members(n)); err != nil {
+						t.Fatal(err)
+					}
+					c.history.forget()
+					n.start()
+					c.leaderOf(n).apply(string(n.id))
 				}
-				if time.Sleep(10 * time.Minute); first.ctx.Err() != nil || !n.reportsOldIndexes() {
-					t.Fatalf("the job has ended with %v, and the problems are %v", first.ctx.Err(), n.Status().Problems)
-				}
-
-				fails.Store(false)
-				time.Sleep(3 * time.Minute)
-				c.expectAbove(job.expect(2, "a", "b").token, used)
-				n.apply("c")
-				c.expect("a", "b", "c")
-				if n.reportsOldIndexes() {
-					t.Error("the problem is still reported")
+				first, second := c.nodes[0], c.nodes[1]
+				_ = second.AddNonvoter(first.id, first.addr, 0, 0).Error() // it may be refused
+				time.Sleep(5 * time.Minute)
+				if got := first.fsm.list(); !slices.Equal(got, []string{"a", string(first.id)}) {
+					t.Errorf("the first survivor has %q", got)
 				}
 			})
 		})
 	}
+}
+
+// indexUser is a journal that hands out its indexes, like the state machine of raftstate.
+type indexUser struct {
+	*journal
+	persist func(raft.SnapshotSink) error // if not nil, it replaces the journal's Persist
+}
+
+func (u indexUser) NewEmpty() any {
+	return indexUser{&journal{id: u.id, history: u.history}, u.persist}
+}
+
+func (u indexUser) Snapshot() (raft.FSMSnapshot, error) {
+	if u.persist != nil {
+		return u, nil
+	}
+	return u.journal.Snapshot()
+}
+
+func (u indexUser) Persist(sink raft.SnapshotSink) error { return u.persist(sink) }
+func (indexUser) Release()                               {}
+
+func (n *node) handOutIndexes(persist func(raft.SnapshotSink) error) {
+	n.user = func(j *journal) raft.FSM { return indexUser{j, persist} }
 }
 
 // opaqueSnapshots hides which store it wraps, and that its sinks can take a snapshot back.
@@ -187,58 +216,112 @@ func (s opaqueSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c ra
 	return struct{ raft.SnapshotSink }{sink}, err
 }
 
-// A raised snapshot that has failed, or has come too late, must not replace later writes.
-func TestStartPassesOverARaiseThatWasGivenUp(t *testing.T) {
-	for name, hangs := range map[string]bool{"Persist fails": false, "Persist hangs": true} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, options{}, func(t *testing.T, c *cluster) {
-				n, used := c.recoverLaggard()
-				n.snaps = opaqueSnapshots{n.snaps}
-				fails := n.failSnapshots()
-				fails.Store(!hangs)
-				n.start()
-				n.fsm.persist.Hold()
-				time.Sleep(11 * time.Minute)
-				n.apply("b")
-				stopped := n.Shutdown()
-				n.fsm.persist.Release()
-				c.must(stopped)
+func (n *node) keepSnapshotsInFiles() {
+	files, err := raft.NewFileSnapshotStore(n.c.t.TempDir(), 2, io.Discard)
+	if err != nil {
+		n.c.t.Fatal(err)
+	}
+	n.snaps = files
+}
 
-				fails.Store(false)
+// undeletableLog fails like a crash between the snapshot and the deletion of the log.
+type undeletableLog struct{ raft.LogStore }
+
+func (undeletableLog) DeleteRange(uint64, uint64) error { return errors.New("the disk has failed") }
+
+func TestIndexUserStartsAboveTheLostIndexes(t *testing.T) {
+	mustFail := func(n *node) {
+		if err := n.tryStart(); err == nil {
+			n.c.t.Fatal("the start has succeeded")
+		}
+	}
+	for name, before := range map[string]func(*node){
+		"at once": func(*node) {},
+		"after a start without the raise": func(n *node) {
+			n.user = nil
+			n.start()
+			n.c.must(n.c.leader().Barrier(0))
+			n.stop()
+		},
+		"after a second recovery": func(n *node) { n.recoverWith(false, members(n)) },
+		"after a recovery with an FSM": func(n *node) {
+			n.recoverWith(true, members(n))
+			n.recoverWith(false, members(n))
+		},
+		"after half a snapshot that the store has kept": func(n *node) {
+			n.snaps = opaqueSnapshots{n.snaps}
+			n.handOutIndexes(func(sink raft.SnapshotSink) error {
+				_, err := io.WriteString(sink, "[]")
+				return errors.Join(err, sink.Close(), errors.New("the state is locked"))
+			})
+			mustFail(n)
+		},
+		"after the log has outlasted the snapshot": func(n *node) {
+			logs := n.logs
+			n.logs = undeletableLog{logs}
+			mustFail(n)
+			n.logs = logs
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{prepare: (*node).keepSnapshotsInFiles}, func(t *testing.T, c *cluster) {
+				n, used := c.recoverLaggard()
+				n.handOutIndexes(nil)
+				before(n)
+				n.handOutIndexes(nil)
 				n.start()
-				c.leader().apply("c")
+				c.leader().apply("b")
+				last := n.LastIndex()
+				c.expectAbove(last, used+1000)
+
+				n.restart()
+				if c.leader().apply("c"); n.LastIndex() != last+2 {
+					t.Errorf("a restart has moved the log from %d to %d", last, n.LastIndex())
+				}
+				c.addAgain(n)
 				c.expect("a", "b", "c")
-				c.expectAbove(n.LastIndex(), used+1000)
 			})
 		})
 	}
 }
 
-// lastingSnapshots hides that the snapshots are in memory, so that a recovery raises the indexes.
-type lastingSnapshots struct{ *raft.InmemSnapshotStore }
-
-func (s lastingSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, trans raft.Transport) (raft.SnapshotSink, error) {
-	sink, err := s.InmemSnapshotStore.Create(v, index, term, c, at, trans)
-	if err != nil {
-		return nil, err
+// An upgrade or a restart raises nothing once the recovered cluster has been used.
+func TestIndexUserKeepsTheLogOfAnOldRecovery(t *testing.T) {
+	for name, use := range map[string]func(*cluster, *node){
+		"a command": func(_ *cluster, n *node) { n.apply("b") },
+		"a member that has come and gone": func(c *cluster, n *node) {
+			c.must(n.AddNonvoter("other", "elsewhere", 0, 0))
+			c.must(n.RemoveServer("other", 0, 0))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{prepare: (*node).keepSnapshotsInFiles}, func(t *testing.T, c *cluster) {
+				n, _ := c.recoverLaggard()
+				n.start()
+				use(c, c.leader())
+				n.handOutIndexes(nil)
+				n.restart()
+				if first, _ := n.logs.FirstIndex(); first != 1 {
+					t.Errorf("the log begins at %d", first)
+				}
+			})
+		})
 	}
-	return struct{ *raft.InmemSnapshotSink }{sink.(*raft.InmemSnapshotSink)}, nil
 }
 
-// keepIndexes shows a recovered server that its snapshots are in memory, so that it keeps its log.
-func (n *node) keepIndexes() { n.snaps = n.snaps.(lastingSnapshots).InmemSnapshotStore }
-
-func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
-	for name, prepare := range map[string]func(*node){
-		"discarded": func(n *node) { n.snaps = raft.NewDiscardSnapshotStore() },
-		"in memory": func(n *node) { n.snaps = raft.NewInmemSnapshotStore() },
-		"wrapped":   func(n *node) { n.snaps = struct{ raft.SnapshotStore }{raft.NewInmemSnapshotStore()} },
+func TestIndexUserKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
+	for name, newStore := range map[string]func() raft.SnapshotStore{
+		"discarded":         func() raft.SnapshotStore { return raft.NewDiscardSnapshotStore() },
+		"discarded, opaque": func() raft.SnapshotStore { return opaqueSnapshots{raft.NewDiscardSnapshotStore()} },
+		"in memory":         func() raft.SnapshotStore { return raft.NewInmemSnapshotStore() },
+		"wrapped":           func() raft.SnapshotStore { return struct{ raft.SnapshotStore }{raft.NewInmemSnapshotStore()} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {
 				n, _ := c.recoverLaggard()
+				n.handOutIndexes(nil)
 				for _, command := range []string{"b", "c"} {
-					prepare(n)
+					n.snaps = newStore()
 					n.start()
 					c.leader().apply(command)
 					n.stop()
@@ -249,96 +332,6 @@ func TestRaiseKeepsALogThatOutlastsTheSnapshots(t *testing.T) {
 			})
 		})
 	}
-}
-
-// stubSnapshots is a journal whose snapshots are empty.
-type stubSnapshots struct{ *journal }
-
-func (s stubSnapshots) Snapshot() (raft.FSMSnapshot, error) { return s, nil }
-func (stubSnapshots) Persist(sink raft.SnapshotSink) error  { return sink.Close() }
-func (stubSnapshots) Release()                              {}
-
-func TestRaiseKeepsTheLogIfTheSnapshotIsEmpty(t *testing.T) {
-	bubble(t, options{}, func(t *testing.T, c *cluster) {
-		n, _ := c.recoverLaggard()
-		n.user = func(j *journal) raft.FSM { return stubSnapshots{j} }
-		for _, command := range []string{"b", "c"} {
-			n.start()
-			c.leader().apply(command)
-			n.stop()
-		}
-		if got := n.fsm.list(); !slices.Equal(got, []string{"a", "b", "c"}) {
-			t.Errorf("the state is %q", got)
-		}
-	})
-}
-
-// With snapshots turned off, only an earlier one shows that the FSM's Snapshot is no stub.
-func TestRaiseKeepsTheLogOfAServiceWithoutSnapshots(t *testing.T) {
-	byThreshold := func(c *raft.Config) { c.SnapshotThreshold = 1e6 }
-	for name, tt := range map[string]struct {
-		turnOff                           func(*raft.Config)
-		hasCommand, hasSnapshot, isRaised bool
-	}{
-		"by threshold":    {turnOff: byThreshold, hasCommand: true},
-		"by interval":     {turnOff: func(c *raft.Config) { c.SnapshotInterval = 30 * 24 * time.Hour }, hasCommand: true},
-		"with a snapshot": {turnOff: byThreshold, hasCommand: true, hasSnapshot: true, isRaised: true},
-		"without data":    {turnOff: byThreshold},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, options{size: 1, config: tt.turnOff}, func(t *testing.T, c *cluster) {
-				n := c.leader()
-				isRaisedByRecovery := func() bool {
-					last := n.LastIndex()
-					n.stop()
-					n.recoverWith(false, members(n))
-					n.start()
-					c.leader().apply("new")
-					return n.LastIndex() > last+1000
-				}
-				if tt.hasSnapshot {
-					n.apply("first")
-					c.must(n.Snapshot())
-				}
-				if tt.hasCommand {
-					n.apply("a")
-				}
-				if got := isRaisedByRecovery(); got != tt.isRaised {
-					t.Errorf("raised: %v, want %v", got, tt.isRaised)
-				}
-			})
-		})
-	}
-}
-
-// An FSM that keeps its state needs no restore for the raise, nor at the next start.
-func TestRaiseLeavesAKeptStateAlone(t *testing.T) {
-	bubble(t, options{}, func(t *testing.T, c *cluster) {
-		n, used := c.recoverLaggard()
-		n.start()
-		c.must(c.leader().Barrier(0))
-		n.stop()
-		kept := n.fsm
-		n.keepState()
-		n.start()
-		c.leader().apply("b")
-		c.expectAbove(n.LastIndex(), used+1000)
-		if got := n.fsm.list(); !slices.Equal(got, []string{"a", "b"}) || kept.restored.Load()+n.fsm.restored.Load() > 0 {
-			t.Errorf("the state is %q, or was restored", got)
-		}
-	})
-}
-
-func TestRestoreWaitsForTheRaise(t *testing.T) {
-	bubble(t, options{}, func(t *testing.T, c *cluster) {
-		n, _ := c.recoverLaggard()
-		n.start()
-		n.fsm.persist.Hold()
-		c.wait("a leader", func() bool { return n.State() == raft.Leader })
-		time.AfterFunc(time.Minute, n.fsm.persist.Release)
-		n.restoreCommands("restored")
-		c.expect("restored")
-	})
 }
 
 func TestRecoveryWithAnFSMKeepsItsIndexes(t *testing.T) {

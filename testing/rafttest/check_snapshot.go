@@ -94,8 +94,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		"List returns the newest snapshot first: by term, then by index",
 		"a server restores an older snapshot, which its compacted log no longer connects to",
 		func(s *snapshotProbe) {
-			// A restore raises the index to 16 digits, and a recovery raises the term by millions.
-			const restored, recovered = 1_800_000_000_000_001, 20_000_000
+			// A restore raises the index to 16 digits, and a recovery the term.
+			const restored, recovered = 1_800_000_000_000_001, 1_800_000_000_000_003
 			for _, id := range [][2]uint64{
 				{9, 2}, {10, 2}, {100, 2}, {50, 3}, {101, 3}, {102, 10}, {1000, 10}, {restored, 10}, {restored + 1, recovered},
 			} {
