@@ -3,11 +3,15 @@ package raftgroups
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -70,5 +74,52 @@ func TestCloseAnswersAForwardedWrite(t *testing.T) {
 		must(t, c.hosts["a"].Node(group).LeadershipTransferToServer("c", "c").Error())
 		must(t, c.hosts["a"].Close(t.Context()))
 		must(t, <-written)
+	})
+}
+
+// slowApplier is a counter whose commands take longer than Close waits for their results.
+type slowApplier struct{ counter }
+
+func (s *slowApplier) Apply(l *raft.Log) any {
+	if len(l.Data) > 0 {
+		time.Sleep(2500 * time.Millisecond)
+	}
+	return s.counter.Apply(l)
+}
+
+// Groups that wait for their callers' results do not hold up the transfers of the others.
+func TestBusyHostHandsOverAllItsGroups(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Silence = time.Second
+		c.start(abc...)
+		var groups []string
+		for i := range 3 * maxShutdowns {
+			groups = append(groups, fmt.Sprint("g", i))
+			for _, id := range abc {
+				_, err := c.hosts[id].Open(groups[i], new(slowApplier), abc...)
+				must(c, err)
+			}
+		}
+		c.write("a", time.Minute, groups...)
+		time.Sleep(time.Minute)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for _, group := range groups {
+			node := c.hosts["a"].Node(group)
+			calls.Go(func() { _, _, _ = node.Propose(c.Context(), []byte("slow")) })
+		}
+		time.Sleep(100 * time.Millisecond) // the commands are committed
+		var elected atomic.Int64
+		time.AfterFunc(c.config.Silence/2, func() {
+			for _, group := range groups {
+				if leader := c.leader("b", group); leader == "b" || leader == "c" {
+					elected.Add(1)
+				}
+			}
+		})
+		_ = c.hosts["a"].Close(c.Context()) // an FSM may outlast it
+		if n := elected.Load(); n != int64(len(groups)) {
+			t.Errorf("%d of %d groups had a leader on another host in time", n, len(groups))
+		}
 	})
 }

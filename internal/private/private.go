@@ -86,8 +86,8 @@ type Gauges struct {
 	LastBackup int64 // the Unix time at which the node last delivered a whole backup, or 0
 }
 
-// ShutDownNode is Shutdown for a *raftnode.Node. If the node leads, it calls afterTransfer once
-// the leadership transfer has ended. Package raftnode sets the hook.
+// ShutDownNode is Shutdown for a *raftnode.Node. It calls afterTransfer once the node has no
+// leadership to transfer, before it waits for anything else. Package raftnode sets the hook.
 var ShutDownNode func(ctx context.Context, node any, afterTransfer func()) error
 
 // OpenLog opens a *raftwal.Store on the given file system, for the same callers as OpenSnapshots.
