@@ -1,6 +1,7 @@
 package raftstate
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
 	"fmt"
@@ -93,4 +94,29 @@ func archiveOf(t *testing.T, snapshot string) io.Reader {
 	var backup bytes.Buffer
 	must(t, archive.Write(&backup, fmt.Appendf(nil, `{"Size":%d}`, len(snapshot)), strings.NewReader(snapshot), int64(len(snapshot))))
 	return &backup
+}
+
+// An error may end up in a log, and the input may be anybody's data.
+func TestReadStateQuotesLittle(t *testing.T) {
+	good, long := snapshotWith(7), strings.Repeat("9", 3000)
+	var inputs []io.Reader
+	for _, bad := range []string{
+		long,
+		good + long,
+		strings.Replace(good, `"bank"`, `"`+long+`"`, 1),
+		strings.Replace(good, `"N":7`, `"N":`+long, 1),
+		strings.Replace(good, `"N":7`, `"`+long+`":7`, 1),
+	} {
+		inputs = append(inputs, strings.NewReader(bad), bufio.NewReaderSize(strings.NewReader(bad), 1<<20), archiveOf(t, bad))
+	}
+	for _, meta := range []string{long, `{"Size":` + long + `}`, `{"Size":"` + long + `"}`, `{"` + long + `":x}`, `{"Configuration":{"Servers":` + long + `}}`} {
+		var backup bytes.Buffer
+		must(t, archive.Write(&backup, []byte(meta), strings.NewReader(good), int64(len(good))))
+		inputs = append(inputs, &backup)
+	}
+	for i, r := range inputs {
+		if _, err := bankMachine.ReadState(r); err == nil || strings.Contains(err.Error(), long[:200]) {
+			t.Errorf("input %d gives %.300v", i, err)
+		}
+	}
 }
