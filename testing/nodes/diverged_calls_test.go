@@ -29,6 +29,8 @@ func wantDiverged(t *testing.T, hasNoEffect bool, errs map[string]error) {
 	for call, err := range errs {
 		if !errors.Is(err, raft.ErrDiverged) || errors.Is(err, raft.ErrNoEffect) != hasNoEffect {
 			t.Errorf("%s: got %v, want ErrDiverged, with ErrNoEffect %v", call, err, hasNoEffect)
+		} else if !hasNoEffect && strings.Contains(err.Error(), "ask another") {
+			t.Errorf("%s: the error advises a retry of a committed command: %v", call, err)
 		}
 	}
 }
