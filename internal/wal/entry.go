@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math"
+	"math/bits"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -60,6 +61,10 @@ func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
 	b = binary.LittleEndian.AppendUint64(b, e.Term)
 	b = append(b, byte(e.Type))
 	b = binary.AppendUvarint(b, uint64(len(e.Extensions)))
+	for range paddingOf(e) {
+		b[len(b)-1] |= 0x80
+		b = append(b, 0)
+	}
 	b = append(b, e.Extensions...)
 	stamp := len(b)
 	b = append(b, 0)
@@ -76,6 +81,25 @@ func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
 	binary.LittleEndian.PutUint32(b[at:], uint32(len(content)))
 	binary.LittleEndian.PutUint32(b[at+4:], FrameSum(content, e.Index, salt))
 	return b, nil
+}
+
+// A frame says which of its empty fields are not nil by the number of needless bytes in the uvarint
+// for the length of Extensions. That number is a sum of these flags. The bytes don't change the
+// uvarint's value, so a release that does not count them reads the entry too, with nil fields.
+const (
+	emptyData       = 1
+	emptyExtensions = 2
+)
+
+// paddingOf returns the flags for e.
+func paddingOf(e *raft.Log) (flags int) {
+	if e.Data != nil && len(e.Data) == 0 {
+		flags |= emptyData
+	}
+	if e.Extensions != nil && len(e.Extensions) == 0 {
+		flags |= emptyExtensions
+	}
+	return flags
 }
 
 // FrameSum returns the CRC-32C of an encoded log entry, seeded with its index and salt.
@@ -124,8 +148,9 @@ func ParseEntry(b []byte, index uint64, e *raft.Log) error {
 	if k <= 0 || n >= uint64(len(b)-k) { // at least one byte must follow the extensions
 		return ErrBadEntry
 	}
+	padding := k - (bits.Len64(n|1)+6)/7
 	b = b[k:]
-	if n > 0 {
+	if n > 0 || padding&emptyExtensions != 0 {
 		l.Extensions = b[:n:n]
 	}
 	b = b[n:]
@@ -136,7 +161,7 @@ func ParseEntry(b []byte, index uint64, e *raft.Log) error {
 	if err := l.AppendedAt.UnmarshalBinary(b[1 : 1+stamp]); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadEntry, err)
 	}
-	if b = b[1+stamp:]; len(b) > 0 {
+	if b = b[1+stamp:]; len(b) > 0 || padding&emptyData != 0 {
 		l.Data = b[:len(b):len(b)]
 	}
 	if l.AppendedAt.IsZero() {

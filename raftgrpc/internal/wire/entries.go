@@ -55,7 +55,7 @@ func (c *coder) entries(number protowire.Number, entries *[]*raft.Log) {
 
 func sizeEntry(e *raft.Log) int {
 	return sizeUint(entryIndex, e.Index) + sizeUint(entryTerm, e.Term) + sizeUint(entryType, uint64(e.Type)) +
-		sizeBytes(entryData, e.Data) + sizeBytes(entryExtensions, e.Extensions) +
+		sizePayload(entryData, e.Data) + sizePayload(entryExtensions, e.Extensions) +
 		protowire.SizeTag(entryAppendedAt) + protowire.SizeBytes(sizeTime(e.AppendedAt))
 }
 
@@ -65,11 +65,27 @@ func appendEntry(b []byte, e *raft.Log) []byte {
 	b = appendUint(b, entryIndex, e.Index)
 	b = appendUint(b, entryTerm, e.Term)
 	b = appendUint(b, entryType, uint64(e.Type))
-	b = appendBytes(b, entryData, e.Data)
-	b = appendBytes(b, entryExtensions, e.Extensions)
+	b = appendPayload(b, entryData, e.Data)
+	b = appendPayload(b, entryExtensions, e.Extensions)
 	b = appendLength(b, entryAppendedAt, sizeTime(e.AppendedAt))
 	b = appendUint(b, timeSeconds, uint64(e.AppendedAt.Unix()))
 	return appendUint(b, timeNanos, uint64(e.AppendedAt.Nanosecond()))
+}
+
+func sizePayload(number protowire.Number, v []byte) int {
+	if v == nil {
+		return 0
+	}
+	return protowire.SizeTag(number) + protowire.SizeBytes(len(v))
+}
+
+// appendPayload appends an entry's Data or Extensions. Unlike generated code, it omits only nil and
+// sends an empty slice, so that a follower's FSM gets the same value as the leader's.
+func appendPayload(b []byte, number protowire.Number, v []byte) []byte {
+	if v == nil {
+		return b
+	}
+	return append(appendLength(b, number, len(v)), v...)
 }
 
 func sizeTime(t time.Time) int {
@@ -166,6 +182,9 @@ func (c *coder) readEntry(e *raft.Log) {
 // allocations.
 func (c *coder) shortBytes(b []byte) []byte {
 	n := len(b)
+	if n == 0 {
+		return []byte{}
+	}
 	if n > shortData {
 		if !c.allocate(n) {
 			return nil

@@ -243,3 +243,32 @@ func normalize(m protoreflect.Message) {
 		}
 	}
 }
+
+// An entry's empty fields arrive as they were sent, wherever the entry lies in its request. The
+// generated type reads them too.
+func TestEntriesTellNilFromEmpty(t *testing.T) {
+	values := [][]byte{{}, nil, {1}}
+	var sent, received raft.AppendEntriesRequest
+	for _, data := range values {
+		for _, extensions := range values {
+			sent.Entries = append(sent.Entries, &raft.Log{Data: data, Extensions: extensions})
+		}
+	}
+	b, err := proto.Marshal(AppendEntriesRequest.Message(&sent)) // a deterministic one uses the generated type
+	if err != nil {
+		t.Fatal(err)
+	}
+	back := AppendEntriesRequest.Message(&received)
+	if err := proto.Unmarshal(b, back); err != nil || len(received.Entries) != len(sent.Entries) {
+		t.Fatalf("%d entries have arrived: %v", len(received.Entries), err)
+	}
+	for i, e := range received.Entries {
+		if !reflect.DeepEqual(e, sent.Entries[i]) {
+			t.Errorf("%#v arrives as %#v", sent.Entries[i], e)
+		}
+	}
+	var generated pb.AppendEntriesRequest
+	if err := proto.Unmarshal(b, &generated); err != nil || len(generated.Entries) != len(sent.Entries) {
+		t.Errorf("the generated type has %d entries: %v", len(generated.Entries), err)
+	}
+}
