@@ -32,7 +32,8 @@ var (
 // Options holds the settings with which [New] opens a store.
 type Options struct {
 	// Path is the database file. Its directory must exist. If the file does not exist, it is
-	// created with mode 0600. While it is being created, its name has the suffix ".new".
+	// created with mode 0600. While it is being created, its name has the suffix ".new". A relative
+	// path is resolved once, by New, but BoltOptions.OpenFile gets it as it is.
 	Path string
 
 	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log:
@@ -106,6 +107,10 @@ func NewBoltStore(path string) (*BoltStore, error) {
 func New(options Options) (*BoltStore, error) {
 	bolt := boltOptions(options.BoltOptions)
 	bolt.NoSync = options.NoSync
+	absolute := vfs.Absolute(options.Path)
+	if bolt.OpenFile == nil { // the caller's function may accept only a relative path, as os.Root does
+		options.Path = absolute
+	}
 	if err := create(options.Path, bolt); err != nil {
 		return nil, err
 	}
@@ -117,7 +122,7 @@ func New(options Options) (*BoltStore, error) {
 	s := &BoltStore{
 		db: db, keys: keys, options: *bolt, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
 		reusesPages: !vfs.SpaceOf(options.Path).CopiesOnWrite,
-		reserve:     reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
+		reserve:     reserve.New(vfs.OS{FilePerm: fileMode}, absolute+reserved, reserveSize),
 	}
 	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, db.Close())

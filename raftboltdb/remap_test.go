@@ -64,3 +64,19 @@ func TestMaxSizeIsAFullDisk(t *testing.T) {
 	must(t, s.SetUint64([]byte("CurrentTerm"), 2), store(2, 1<<20), s.Close())
 	must(t, open(t, Options{Path: path}).GetLog(2, new(raft.Log)))
 }
+
+func TestRelativePathOutlastsAChangeOfTheWorkingDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s, err := New(Options{Path: "raft.db", NoSync: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	t.Chdir(t.TempDir())
+	if err := errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1}), s.reopen(), s.GetLog(1, new(raft.Log))); err != nil {
+		t.Error(err)
+	}
+	if strays, _ := filepath.Glob("*"); len(strays) > 0 {
+		t.Errorf("the new working directory has %q", strays)
+	}
+}

@@ -168,3 +168,27 @@ func (c *cluster) churn(h *Host, round int) {
 		must(c, errors.Join(err, other.Shutdown(c.Context()), h.Remove("other")))
 	}
 }
+
+func TestRelativeDirOutlastsAChangeOfTheWorkingDirectory(t *testing.T) {
+	home, other := t.TempDir(), t.TempDir()
+	t.Chdir(home)
+	virtual(t, func(c *cluster) {
+		h := c.openOnDisk("data", nil, slog.DiscardHandler)
+		must(c, os.Chdir(other))
+		node, err := h.Open("later", new(counter), "a")
+		must(c, err)
+		_, _, err = node.Propose(c.Context(), nil)
+		must(c, errors.Join(err, node.Snapshot().Error()))
+		time.Sleep(time.Minute)
+		if problems := node.Status().Problems; len(problems) > 0 {
+			c.Errorf("the problems are %v", problems)
+		}
+		must(c, errors.Join(node.Shutdown(c.Context()), h.Remove("later")))
+		if _, err := os.Stat(layout.GroupDir(filepath.Join(home, "data"), "later")); err == nil {
+			c.Error("the removed group has its directory")
+		}
+	})
+	if strays, err := os.ReadDir(other); err != nil || len(strays) > 0 {
+		t.Errorf("the new working directory has %v, %v", strays, err)
+	}
+}

@@ -48,7 +48,7 @@ func (h *Host) Remove(group string) error {
 // tombstone.
 func (h *Host) erase(group string) error {
 	h.forgetFaults(group)
-	dir := layout.GroupDir(h.config.Dir, group)
+	dir := layout.GroupDir(h.snapshotBase, group)
 	if err := h.files.RemoveAll(dir); err != nil {
 		return err
 	}
@@ -110,5 +110,5 @@ func (h *Host) withReplica(group string, use func(replica) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(use(replica{store, h.files, layout.GroupDir(h.config.Dir, group)}), store.Close())
+	return errors.Join(use(replica{store, h.files, layout.GroupDir(h.snapshotBase, group)}), store.Close())
 }

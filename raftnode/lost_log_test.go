@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -74,7 +75,31 @@ func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
+// The server is started in a release's directory, by way of a link that a deployment then changes.
+func TestRelativeDirOutlastsAChangeOfTheWorkingDirectory(t *testing.T) {
+	need.MovableOpenFiles(t)
+	home, other, link := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "current")
+	need.Symlink(t, home, link)
+	t.Chdir(link)
+	synctest.Test(t, func(t *testing.T) {
+		s, err := openIn(t, "data")
+		check(t, errors.Join(err, os.Chdir(other), os.Remove(link), os.Symlink(other, link)))
+		s.dir = filepath.Join(home, "data")
+		s.write([]byte("x"), 1)
+		check(t, s.Snapshot().Error())
+		time.Sleep(time.Minute)
+		s.expectDamage("")
+		if strays, err := os.ReadDir(other); err != nil || len(strays) > 0 {
+			t.Errorf("the new working directory has %v, %v", strays, err)
+		}
+		check(t, os.Remove(s.file(segments, 0)))
+		time.Sleep(time.Minute)
+		s.expectDamage("is missing")
+	})
+}
+
+// The next snapshot would go to the old path, and so be parted from the log.
+func TestRenamedWorkingDirectoryIsReported(t *testing.T) {
 	need.MovableOpenFiles(t)
 	before, after := filepath.Join(t.TempDir(), "before"), filepath.Join(t.TempDir(), "after")
 	check(t, os.Mkdir(before, 0o700))
@@ -82,14 +107,27 @@ func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := openIn(t, "data")
 		check(t, errors.Join(err, os.Rename(before, after)))
-		s.write([]byte("x"), 1)
-		check(t, s.Snapshot().Error())
 		time.Sleep(time.Minute)
-		s.expectDamage("")
-		check(t, os.Remove(s.file(segments, 0)))
-		time.Sleep(time.Minute)
-		s.expectDamage("is missing")
+		s.expectDamage(filepath.Join("before", "data", "log"))
+		check(t, os.Rename(after, before))
 	})
+}
+
+// If the working directory was entered by a link, ".." leads to the log by way of the link's
+// target, and to the snapshots by way of the link. Servers have their files in those places.
+func TestDirAboveALinkedWorkingDirectory(t *testing.T) {
+	target, link := filepath.Join(t.TempDir(), "release"), filepath.Join(t.TempDir(), "current")
+	check(t, os.Mkdir(target, 0o700))
+	need.Symlink(t, target, link)
+	if t.Chdir(link); runtime.GOOS == "windows" {
+		target = link
+	}
+	_, err := openIn(t, "../data")
+	check(t, err)
+	for _, dir := range []string{filepath.Join(target, "../data/log"), filepath.Join(link, "../data/snapshots")} {
+		_, err := os.Stat(dir)
+		check(t, err)
+	}
 }
 
 // A start may read good bytes from the page cache, so a pass follows it.

@@ -5,24 +5,29 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the
 // server's key and its certificate, which has the server's ID as a DNS name. The second file holds
 // the certificate of the CA that has signed the certificates of all servers. Both files are read
 // again for every new connection, and every few seconds. Replace a file atomically, for example by
-// a rename, so that the server never reads a half-written file.
+// a rename, so that the server never reads a half-written file. Relative paths are resolved
+// once, at the first read.
 //
 // A byte-order mark, an indent and CRLF do no harm. A certificate that can't be used is skipped;
 // the server logs its line, and shows it in [raft.Certificate].Warning.
 func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	var skipped atomic.Pointer[[]string]
 	skipped.Store(new([]string))
+	paths := sync.OnceValues(func() (string, string) { return vfs.Absolute(certificate), vfs.Absolute(authority) })
 	config := func() (*tls.Config, error) {
+		certificate, authority := paths()
 		own, err := attest.ReadPEM(certificate)
 		if err != nil {
 			return nil, err

@@ -721,3 +721,19 @@ func TestOlderSegmentIsNeverTorn(t *testing.T) {
 		t.Errorf("an older segment has lost its end: %v", err)
 	}
 }
+
+func TestRelativeDirOutlastsAChangeOfTheWorkingDirectory(t *testing.T) {
+	home := t.TempDir()
+	t.Chdir(home)
+	s, err := New(Options{Dir: "log", SegmentSize: 4 << 10, NoSync: true})
+	must(t, err)
+	t.Chdir(t.TempDir())
+	for i := range uint64(8) {
+		must(t, s.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 4<<10)}))
+	}
+	must(t, s.Close())
+	s, err = Open(filepath.Join(home, "log"))
+	must(t, err)
+	defer s.Close()
+	must(t, s.GetLog(8, new(raft.Log)))
+}
