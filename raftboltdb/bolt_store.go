@@ -108,7 +108,7 @@ func New(options Options) (*BoltStore, error) {
 	bolt := boltOptions(options.BoltOptions)
 	bolt.NoSync = options.NoSync
 	absolute := vfs.Absolute(options.Path)
-	if bolt.OpenFile == nil { // the caller's function may accept only a relative path, as os.Root does
+	if bolt.OpenFile == nil { // the caller's may accept only a relative path, as os.Root does
 		options.Path = absolute
 	}
 	if err := create(options.Path, bolt); err != nil {

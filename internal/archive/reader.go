@@ -186,7 +186,8 @@ func (r *Reader) readMeta(size int64) (err error) {
 		Configuration struct{ Servers msgpack.CountedServers }
 	}
 	if err := json.Unmarshal(r.Meta, &meta); err != nil {
-		return fmt.Errorf("the archive's %s can't be used: %.160v", metaName, err) // err may quote a whole value
+		// The error may quote a whole value.
+		return fmt.Errorf("the archive's %s can't be used: %.160v", metaName, err)
 	}
 	r.Size = meta.Size
 	return nil

@@ -254,7 +254,8 @@ func TestEntriesTellNilFromEmpty(t *testing.T) {
 			sent.Entries = append(sent.Entries, &raft.Log{Data: data, Extensions: extensions})
 		}
 	}
-	b, err := proto.Marshal(AppendEntriesRequest.Message(&sent)) // a deterministic one uses the generated type
+	// A deterministic encoding would go through the generated type.
+	b, err := proto.Marshal(AppendEntriesRequest.Message(&sent))
 	if err != nil {
 		t.Fatal(err)
 	}
