@@ -188,7 +188,7 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := survey.far.withTimeout(r.Context(), statusTimeout)
 	defer cancel()
-	respond(w, "The host has accepted the request.", askToDrain(ctx, survey.call, target.Asked, form.Has("undo")))
+	respond(w, drainSuccess, askToDrain(ctx, survey.call, target.Asked, form.Has("undo")))
 }
 
 // hostsSurvey has the answers of all hosts, and the means to ask them again.

@@ -181,7 +181,9 @@ func TestURLsOfTwoClusters(t *testing.T) {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{name}/status", func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(reports[r.PathValue("name")]) })
-	mux.HandleFunc("POST /{name}/members", func(w http.ResponseWriter, _ *http.Request) { respond(w, "Removed.", nil) })
+	mux.HandleFunc("POST /{name}/members", func(w http.ResponseWriter, _ *http.Request) {
+		respond(w, operation{kind: opRemove, id: "n3"}.success(), nil)
+	})
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	for _, tt := range []struct {
