@@ -98,6 +98,12 @@ func isOpenBesideSecret(s *raft.Status) bool {
 	return phrase.IsOpenBesideSecret(ownProblem(s, health.Misconfigured).Error)
 }
 
+// requiresSecret reports whether a server's TLS comes from a secret alone, and it accepts no
+// plaintext. An asker that has the secret meets no refusal that would show this.
+func requiresSecret(s *raft.Status) bool {
+	return s != nil && s.Certificate != nil && *s.Certificate == raft.Certificate{} && !isOpenBesideSecret(s)
+}
+
 // isHeard reports whether the leader reaches a member, or the member leads.
 func (v *clusterView) isHeard(m raft.Member) bool {
 	return isReachedByLeader(m.Replication) || m.ID == v.latestStatus.Leader.ID && v.hasLeader()
@@ -106,8 +112,9 @@ func (v *clusterView) isHeard(m raft.Member) bool {
 // secretFindingAt returns what the requests for the statuses show about a member's secret.
 func (v *clusterView) secretFindingAt(m raft.Member, a statusAnswer) (c certificateFinding) {
 	requiresTLS := func(other raft.Member) bool {
-		err := v.statusAnswerOf(other.ID, other.Address).err
-		return err != nil && phrase.IsTLSOnly(err.Error()) && v.isHeard(other)
+		answer := v.statusAnswerOf(other.ID, other.Address)
+		refusesPlain := answer.err != nil && phrase.IsTLSOnly(answer.err.Error())
+		return (refusesPlain || requiresSecret(answer.status)) && v.isHeard(other)
 	}
 	var isPlain bool
 	switch {

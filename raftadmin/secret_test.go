@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/phrase"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -163,6 +165,43 @@ func TestRestartCheckWithAServerThatMissedTheSecret(t *testing.T) {
 		s.expect(1, "", "status", "-restart", "n2", "http://n3/")
 		s.expect(1, "", "status", "-restart", "n2", "n3:7000")
 	}, "", "", "")
+}
+
+// Nobody has asked n1 for its status since its restart, so it has not tested its peers yet.
+func TestFirstRestartCheckNoticesAServerThatMissedTheSecret(t *testing.T) {
+	withSecretSites(t, func(s *secretSite) {
+		for _, id := range []string{"n1", "n2"} {
+			s.restart(id, rightSecret, true)
+			time.Sleep(time.Minute)
+		}
+		transfer, areHosts := []string{"transfer", "n2", "n2:7000"}, strings.HasSuffix(s.Name(), "hosts")
+		if areHosts {
+			transfer = slices.Insert(transfer, 1, "-group", "g")
+		}
+		s.expect(0, "", transfer...)
+		s.restart("n1", rightSecret, false)
+		time.Sleep(2 * time.Second)
+		s.expect(1, "n1 and n3 can't connect: n3 runs without TLS", "status", "-restart", "n2", "http://n2/")
+		if areHosts { // Whoever leads after a drain needs n2 for its majority.
+			s.network.raftctl("drain", "-tls", s.right, "n2", "n2:7000")
+			s.expect(1, "", "status", "-restart", "n2", "http://n2/")
+		}
+	}, "", "", "")
+}
+
+// The test of a new connection may take longer than a server waits with its status.
+func TestRestartCheckNeedsNoTestOfAConnectionToAPlainServer(t *testing.T) {
+	withSecret := func(s *raft.Status) { s.Certificate = new(raft.Certificate) }
+	open := func(s *raft.Status) {
+		withSecret(s)
+		s.Problems = append(s.Problems, raft.Problem{Server: s.ID, Condition: health.Misconfigured.String(), Error: phrase.OpenBesideSecret})
+	}
+	r := judge(healthy(3).change(1, withSecret).change(2, open), now)
+	if err := r.checkMayRestart("n2"); err == nil || !strings.Contains(err.Error(), "n3 runs without TLS") {
+		t.Errorf("n1 requires the secret, and n3 has none: got %v", err)
+	}
+	r = judge(healthy(3).change(1, open).change(2, open), now)
+	must(t, r.checkMayRestart("n3"))
 }
 
 func TestServersThatRefuseRaftctlAreNotMissing(t *testing.T) {
