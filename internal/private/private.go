@@ -47,6 +47,10 @@ var (
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
+	// WatchStateVersion makes a *raft.Raft report the result of version, which must not block, as
+	// Status.StateVersion.
+	WatchStateVersion func(node any, version func() uint64)
+
 	// CopyTLS copies a *raft.TransportTLS. While a transport uses the copy, SetSecret takes the
 	// original for in use too.
 	CopyTLS func(settings any) any
