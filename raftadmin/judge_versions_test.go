@@ -131,7 +131,7 @@ func TestRestoreOfABackupFromBeforeAVersion(t *testing.T) {
 					expect := func(isOlder bool, args ...string) {
 						t.Helper()
 						exit, output := network.raftctl(slices.Concat(args[:1], []string{"-tls", secret}, args[1:], []string{server})...)
-						if exit != 0 || strings.Contains(output, "call a command of version 1") != isOlder || isOlder && strings.Contains(output, allIsWellText) {
+						if exit != 0 || strings.Contains(output, "call a command of version 1") != isOlder || isOlder && strings.Contains(output, "All is well.") {
 							t.Errorf("raftctl %v: exit status %d:\n%s", args, exit, output)
 						}
 					}
@@ -180,7 +180,7 @@ func TestStateIsNotOlderWhileAVersionIsActivated(t *testing.T) {
 			s := r.Node.Status()
 			answers = append(answers, statusAnswer{address: s.Address, status: &s})
 		}
-		if r := judge(answers, time.Now()); r.Summary != allIsWellText {
+		if r := judge(answers, time.Now()); r.Summary != "All is well." {
 			t.Errorf("%s %q", r.Summary, r.Advice)
 		}
 		<-done
