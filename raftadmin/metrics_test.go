@@ -17,11 +17,12 @@ func TestMetrics(t *testing.T) {
 	c := healthy(3).replication(1, func(r *raft.Replication) { *r = raft.Replication{Phase: phaseUnreachable} }).
 		change(2, func(s *raft.Status) {
 			s.Members[0].ID = "a \"b\"\\\n\xff"
+			s.Term = 1799443265621001 // A recovery takes its term from the clock.
 			s.LastIndex, s.WriteAge.Duration = 1766250000000001, 1500*time.Millisecond
 		})
 	text := metricsText(c[1].status, private.Gauges{})
 	for _, want := range []string{
-		"# HELP raft_term The latest term that this server has seen. It grows with every election.\n# TYPE raft_term gauge\nraft_term 4\n",
+		"# HELP raft_term The latest term that this server has seen. It grows with every election.\n# TYPE raft_term gauge\nraft_term 1799443265621001\n",
 		"\nraft_has_leader 1\n", "\nraft_is_leader 1\n", "\nraft_last_index 1766250000000001\n", "\nraft_write_age_seconds 1.5\n", "\nraft_write_time_seconds 0.0025\n",
 		"\nraft_member_reachable{member=\"a \\\"b\\\"\\\\\\n\uFFFD\"} 0\nraft_member_reachable{member=\"n3\"} 1\n",
 		// The member that has not answered has no sample.
