@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"flag"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,7 +33,7 @@ func TestDamage(t *testing.T) {
 	whole, err := os.ReadFile(path)
 	must(t, err)
 
-	file := storetest.ClosedFile{Bytes: whole, MetaBytes: pageHead + metaSize, State: want, Remedy: remedy}
+	file := storetest.ClosedFile{Bytes: whole, MetaBytes: ownFormat.head + metaSize, State: want, Remedy: remedy}
 	file.CheckDamage(t, *damages, func(b []byte) (string, error) {
 		must(t, os.WriteFile(path, b, fileMode))
 		s, err := open(s.base(), 0, false)
@@ -126,13 +127,13 @@ func TestOtherFiles(t *testing.T) {
 				return err
 			})
 			// Change the count of entries in the newest meta page.
-			b[pageSize+pageHead+24+dbSize+32]++
+			b[pageSize+ownFormat.head+24+dbSize+32]++
 			return b
 		}(), "has 1 entries, not 2"},
 		"first pages of an empty file": {append(other(t, func(txn) error { return nil }), make([]byte, 20*pageSize)...), "describe an empty file"},
 		"a later format": {func() []byte {
 			b := other(t, func(txn) error { return nil })
-			binary.NativeEndian.PutUint32(b[pageHead+4:], 2)
+			binary.NativeEndian.PutUint32(b[ownFormat.head+4:], 2)
 			return b
 		}(), "version 2"},
 	} {
@@ -193,10 +194,13 @@ func TestLockFileLost(t *testing.T) {
 	}
 }
 
-// A library or a file of LMDB 1.0 is no damage, and must not lead anybody to discard the files.
+// A file of the other version of LMDB, or an unknown library, is no damage. It must not lead
+// anybody to discard the files, which stay as they are.
 func TestOtherVersionIsNoDamage(t *testing.T) {
 	s := openNew(t)
 	must(t, s.Close())
+	file, err := os.ReadFile(s.dir.data())
+	must(t, err)
 	check := func(want string) {
 		t.Helper()
 		_, writing := NewMDBStore(s.base())
@@ -206,17 +210,45 @@ func TestOtherVersionIsNoDamage(t *testing.T) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}
+		if b, err := os.ReadFile(s.dir.data()); err != nil || !bytes.Equal(b, file) {
+			t.Errorf("the file has changed: %v", err)
+		}
 	}
 
-	file, err := os.ReadFile(s.dir.data())
-	must(t, err)
-	copy(file[laterPageHead-8:], file[pageHead-8:pageHead+metaSize])
+	copy(file[otherFormat.head-8:], file[ownFormat.head-8:ownFormat.head+metaSize])
 	must(t, os.WriteFile(s.dir.data(), file, fileMode))
-	check("the format of LMDB 1.0")
+	check("the format of LMDB " + otherFormat.name)
+	check("run the program with " + otherFormat.name)
 
 	defer func(real func() (int, int, int)) { libraryVersion = real }(libraryVersion)
-	for _, v := range [][3]int{{1, 0, 1}, {0, 9, 90}} {
+	for _, v := range [][3]int{{0, 9, 90}, {1, 0, 90}, {1, 1, 0}, {2, 0, 0}} {
 		libraryVersion = func() (int, int, int) { return v[0], v[1], v[2] }
-		check("needs LMDB 0.9")
+		check("needs LMDB 0.9 or 1.0")
 	}
+	for _, v := range [][3]int{{0, 9, 24}, {1, 0, 2}} {
+		libraryVersion = func() (int, int, int) { return v[0], v[1], v[2] }
+		must(t, checkLibrary())
+	}
+}
+
+// LMDB 1.0 itself refuses a file whose meta page counts too many pages, which 0.9 ignores.
+func TestWrongCountOfPages(t *testing.T) {
+	s := openNew(t)
+	must(t, s.Close())
+	file, err := os.ReadFile(s.dir.data())
+	must(t, err)
+	for _, meta := range []int{0, pageSize} {
+		order.PutUint64(file[meta+ownFormat.head+24+dbSize+16:], 1<<20) // the leaves of the list of databases
+	}
+	must(t, os.WriteFile(s.dir.data(), file, fileMode))
+	check := func(store io.Closer, err error) {
+		t.Helper()
+		if err == nil {
+			must(t, store.Close())
+		} else if !strings.Contains(err.Error(), remedy) {
+			t.Error(err)
+		}
+	}
+	check(openReadOnly(s.dir.path))
+	check(NewMDBStore(s.base()))
 }

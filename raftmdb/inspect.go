@@ -62,7 +62,9 @@ func openReadOnly(path string) (*readOnlyStore, error) {
 		return nil, errors.Join(err, vfs.UnlockAndClose(dir))
 	}
 	e, err := openEnvReadOnly(path)
-	if err != nil {
+	if err == errCorrupted {
+		return nil, errors.Join(damaged(data, err), vfs.UnlockAndClose(dir))
+	} else if err != nil {
 		return nil, errors.Join(fmt.Errorf("raftmdb: opening %s: %w", path, err), vfs.UnlockAndClose(dir))
 	}
 	s := &readOnlyStore{env: e, dir: dir}

@@ -200,7 +200,7 @@ func TestInspectRandomDamage(t *testing.T) {
 	whole, err := os.ReadFile(path)
 	must(t, err)
 	for seed := range *damages {
-		what, b := storetest.Damage(whole, pageHead+metaSize, seed)
+		what, b := storetest.Damage(whole, ownFormat.head+metaSize, seed)
 		must(t, os.Remove(path), os.WriteFile(path, b, fileMode))
 		if exit, text := raftctl(t, "inspect", "-log", base); exit != 1 && text != want {
 			t.Errorf("seed %d, %s: exit status %d:\n%.1000s", seed, what, exit, text)

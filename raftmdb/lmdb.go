@@ -14,6 +14,11 @@ package raftmdb
 #include <stdlib.h>
 #include <lmdb.h>
 
+// The header of LMDB 0.9 lacks this code, but the library that is loaded may be of 1.0.
+#ifndef MDB_SHORT_WRITE
+#define MDB_SHORT_WRITE (-30772)
+#endif
+
 // A key and its value, both pointing into the map, or an error.
 typedef struct {
 	int rc;
@@ -70,6 +75,7 @@ const (
 	errMapResized lmdbError = C.MDB_MAP_RESIZED
 	errBadSize    lmdbError = C.MDB_BAD_VALSIZE
 	errPanic      lmdbError = C.MDB_PANIC
+	errCorrupted  lmdbError = C.MDB_CORRUPTED
 )
 
 func (e lmdbError) Error() string { return C.GoString(C.mdb_strerror(C.int(e))) }
@@ -83,7 +89,8 @@ func (e lmdbError) Unwrap() error {
 	return nil
 }
 
-// errShortWrite is the EIO that LMDB reports for a short write, although no system call has failed.
+// errShortWrite reports a short write. LMDB 1.0 has a code for that, and 0.9 returns EIO although no
+// system call has failed.
 var errShortWrite = fmt.Errorf("short write: %w", syscall.EIO)
 
 func errorOf(rc C.int) error {
@@ -92,6 +99,8 @@ func errorOf(rc C.int) error {
 		return nil
 	case rc > 0:
 		return syscall.Errno(rc)
+	case rc == C.MDB_SHORT_WRITE:
+		return errShortWrite
 	default:
 		return lmdbError(rc)
 	}
@@ -104,25 +113,6 @@ var libraryVersion = func() (major, minor, patch int) {
 	C.mdb_version(&a, &b, &c)
 	return int(a), int(b), int(c)
 }
-
-// checkLibrary refuses a library with another file format than verify.go reads. The previews of
-// LMDB 1.0 begin at 0.9.90.
-func checkLibrary() error {
-	major, minor, patch := libraryVersion()
-	if major == 0 && minor == 9 && patch < 90 {
-		return nil
-	}
-	return versionError(fmt.Sprintf("raftmdb needs LMDB 0.9, but this program has loaded LMDB %d.%d.%d, "+
-		"which has another file format: build and run it with 0.9", major, minor, patch))
-}
-
-// versionError reports a library or a file of another version than 0.9. It wraps an errno, so that
-// no caller takes it for damage; see vfs.IsUnreadable.
-type versionError string
-
-func (e versionError) Error() string { return string(e) }
-
-func (versionError) Unwrap() error { return syscall.ENOTSUP }
 
 // env is an open environment: a directory with data.mdb and lock.mdb.
 type env struct{ c *C.MDB_env }
@@ -263,8 +253,15 @@ func (tx txn) get(db database, key []byte) ([]byte, error) {
 	return bytesOf(i.val), errorOf(i.rc)
 }
 
+// maxKey is the longest key of LMDB 0.9. It holds for 1.0 too, whose own limit varies with the size
+// of a page.
+const maxKey = 511
+
 // put copies a key and its value into the database.
 func (tx txn) put(db database, key, val []byte) error {
+	if len(key) > maxKey {
+		return errBadSize
+	}
 	return errorOf(C.raftmdb_put(tx.c, C.MDB_dbi(db), pointer(key), C.size_t(len(key)), pointer(val), C.size_t(len(val))))
 }
 

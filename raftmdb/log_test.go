@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"math"
+	"reflect"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -110,5 +111,28 @@ func TestStoreLogsIsAtomic(t *testing.T) {
 	})
 	if last, lastErr := s.LastIndex(); !errors.Is(err, refuse) || last != 2 || lastErr != nil {
 		t.Errorf("the last index is %d, %v, after %v", last, lastErr, err)
+	}
+}
+
+// An empty command and a nil one come back as they were stored, because an FSM can tell them apart.
+func TestEmptyCommandIsNotNil(t *testing.T) {
+	commands := [][]byte{{}, nil, {1}, {}, {1}, nil}
+	s := openNew(t)
+	for i, command := range commands {
+		must(t, s.StoreLog(&raft.Log{Index: uint64(i + 1), Term: 1, Data: command}))
+	}
+	s = reopen(t, s)
+	var single, ranged [][]byte
+	var l raft.Log
+	for i := range commands {
+		must(t, s.GetLog(uint64(i+1), &l))
+		single = append(single, l.Data)
+	}
+	must(t, s.ReadLogs(1, uint64(len(commands)), func(l *raft.Log) bool {
+		ranged = append(ranged, bytes.Clone(l.Data))
+		return true
+	}))
+	if !reflect.DeepEqual(single, commands) || !reflect.DeepEqual(ranged, commands) {
+		t.Errorf("GetLog returns %#v, and ReadLogs %#v, want %#v", single, ranged, commands)
 	}
 }

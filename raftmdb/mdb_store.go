@@ -75,7 +75,8 @@ var (
 )
 
 // NewMDBStore opens the store in the directory base/mdb, which is created if necessary. It returns
-// [ErrLocked] if the directory is in use. The error for a damaged file says what to do.
+// [ErrLocked] if the directory is in use. The error for a damaged file says what to do. A relative
+// base counts from the working directory at the time of the call.
 func NewMDBStore(base string) (*MDBStore, error) { return NewMDBStoreWithSize(base, 0) }
 
 // NewMDBStoreWithSize opens the store in base/mdb with an initial size of the memory map in bytes;
@@ -98,6 +99,10 @@ func openAt(path string, mapSize uint64, sync bool) (*MDBStore, error) {
 	if err := checkLibrary(); err != nil {
 		return nil, err
 	}
+	path, err := absolute(path)
+	if err != nil {
+		return nil, err
+	}
 	dir, err := openDirectory(path, sync)
 	if err != nil {
 		return nil, err
@@ -114,7 +119,9 @@ func openStore(dir *directory, mapSize uint64, sync bool) (*MDBStore, error) {
 		return nil, err
 	}
 	e, err := openEnv(dir.path, roundUp(mapSize), sync)
-	if err != nil {
+	if err == errCorrupted {
+		return nil, damaged(dir.data(), err)
+	} else if err != nil {
 		return nil, fmt.Errorf("raftmdb: opening %s with a map of %d bytes: %w", dir.path, mapSize, err)
 	}
 	s := &MDBStore{env: e, dir: dir, readers: make(chan struct{}, maxReaders), reserve: reserve.New(osFiles, filepath.Join(dir.path, reserveFile), reserveSize)}
@@ -279,7 +286,7 @@ func (s *MDBStore) SetsAllOf() raft.StableStore { return s }
 func (s *MDBStore) set(tx txn, key, val []byte) error {
 	err := tx.put(s.conf, key, val)
 	if err == errBadSize {
-		return fmt.Errorf("raftmdb: the key has %d bytes, but must have 1 to 511: %w", len(key), err)
+		return fmt.Errorf("raftmdb: the key has %d bytes, but must have 1 to %d: %w", len(key), maxKey, err)
 	}
 	return err
 }

@@ -114,3 +114,20 @@ func TestFiles(t *testing.T) {
 		t.Errorf("the data file is %v, %v; want at most 1 MiB and the mode %v", info, err, os.FileMode(fileMode))
 	}
 }
+
+// A store keeps to its directory when the working directory changes. As for the system, ".." leads
+// to the parent of the real directory, and not to that of a symbolic link.
+func TestRelativePath(t *testing.T) {
+	top, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
+	must(t, os.Mkdir(filepath.Join(top, "work"), dirMode), os.Symlink(filepath.Join(top, "work"), link))
+	t.Chdir(link)
+	s, err := open("../base", 1<<20, false)
+	must(t, err)
+	defer s.Close()
+	t.Chdir(t.TempDir())
+	// This entry needs the reserve file and a larger map, and both are reached by their paths.
+	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 2<<20)}), s.Close())
+	if last, err := openIn(t, filepath.Join(top, "base")).LastIndex(); last != 1 || err != nil {
+		t.Errorf("the last index is %d, %v, want 1", last, err)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -45,21 +46,18 @@ const remedy = "remove this server from the cluster and add it again empty; only
 // of the page's nodes follow, two bytes each, in key order. A node begins with the size of its
 // value or, in a branch, the number of its child page. Then come the node's flags, the size of its
 // key, and the key. The first two pages are meta pages, written alternately. All numbers are in
-// native byte order.
+// native byte order. [fileFormat] has what depends on the version.
 const (
-	pageHead = 16
 	nodeHead = 8
 	dbSize   = 48
 	metaSize = 136
-
-	laterPageHead = 24 // in LMDB 1.0, a transaction's ID follows the page's number
 
 	branchPage   = 1
 	leafPage     = 2
 	overflowPage = 4
 	metaPage     = 8
 
-	inOverflow = 1 // node flag: the value is the number of its first overflow page
+	inOverflow = 1 // node flag: the value is a pointer to its overflow pages
 	isDatabase = 2 // node flag: the value is a dbRecord
 
 	numberKeys = 8 // database flag: the keys are integers
@@ -69,14 +67,10 @@ const (
 	// although its meta pages describe it as empty. A larger file with such meta pages is damaged.
 	firstPages = 16
 
-	noPage      = ^uint64(0)
-	maxDepth    = 32
-	metaMagic   = 0xBEEFC0DE
-	metaVersion = 1
+	noPage    = ^uint64(0)
+	maxDepth  = 32
+	metaMagic = 0xBEEFC0DE
 )
-
-const errLaterFormat = versionError("it has the format of LMDB 1.0, and raftmdb needs that of 0.9 " +
-	"(if raftmdb itself has created it with 1.0, it is empty)")
 
 var order = binary.NativeEndian
 
@@ -101,26 +95,25 @@ type meta struct {
 
 // readMeta reads the meta page at an offset.
 func readMeta(f io.ReaderAt, at int64) (meta, error) {
-	b := make([]byte, pageHead+metaSize)
+	b := make([]byte, ownFormat.head+metaSize)
 	if _, err := f.ReadAt(b, at); err != nil {
 		return meta{}, err
 	}
-	if order.Uint16(b[laterPageHead-6:]) == metaPage && order.Uint32(b[laterPageHead:]) == metaMagic {
-		return meta{}, errLaterFormat
+	if at == 0 && otherFormat.isMeta(b) {
+		return meta{}, errOtherFormat
 	}
-	flags := order.Uint16(b[10:])
-	b = b[pageHead:]
-	if flags != metaPage || order.Uint32(b) != metaMagic {
+	if !ownFormat.isMeta(b) {
 		return meta{}, errors.New("the file is not an LMDB file, or its first pages are damaged")
 	}
-	if v := order.Uint32(b[4:]); v != metaVersion {
-		return meta{}, fmt.Errorf("the file has format version %d, not %d", v, metaVersion)
+	b = b[ownFormat.head:]
+	if v := order.Uint32(b[4:]); v != ownFormat.version {
+		return meta{}, fmt.Errorf("the file has format version %d, not %d", v, ownFormat.version)
 	}
 	m := meta{
 		pageSize: int64(order.Uint32(b[24:])), free: readDB(b[24:]), main: readDB(b[24+dbSize:]),
 		last: order.Uint64(b[24+2*dbSize:]), txid: order.Uint64(b[32+2*dbSize:]),
 	}
-	if m.pageSize < 512 || m.pageSize > 32<<10 || m.pageSize&(m.pageSize-1) != 0 {
+	if m.pageSize < 512 || m.pageSize > ownFormat.maxPage || m.pageSize&(m.pageSize-1) != 0 {
 		return meta{}, fmt.Errorf("the file has an invalid page size of %d bytes", m.pageSize)
 	}
 	return m, nil
@@ -236,7 +229,8 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 	// Use new page buffers, because the caller still needs the pages that the current buffers hold.
 	below := *p
 	below.bufs = nil
-	return below.checkDatabase(fmt.Sprintf("database %q", key), readDB(b), 0, valuesOf(string(key)))
+	name := strings.TrimSuffix(string(key), "\x00") // LMDB 1.0 stores the end of the C string too
+	return below.checkDatabase(fmt.Sprintf("database %q", name), readDB(b), 0, valuesOf(name))
 }
 
 // valuesOf returns a function that checks whether a value belongs in the named database. A file
@@ -304,7 +298,11 @@ func (p *pages) use(id, count uint64) error {
 	return nil
 }
 
-// page holds the raw bytes of a branch or leaf of an LMDB B+tree.
+// isAhead reports whether b, which is a page's header or a pointer to overflow pages, names a later
+// transaction than the last. LMDB would take the page for its own copy, and write to the read-only map.
+func (p *pages) isAhead(b []byte) bool { return ownFormat.hasTxids && order.Uint64(b[8:]) > p.txid }
+
+// page holds the raw bytes of a page, or of its header.
 type page []byte
 
 // node is a key in a page, with its value or its child page.
@@ -312,15 +310,24 @@ type node struct {
 	key   []byte
 	flags uint16
 	size  uint64 // the length of the value
-	value []byte // the value, or the number of its first overflow page
+	value []byte // the value, or the pointer to its overflow pages
 	child uint64
 	room  int // bytes that the node takes in its page
 }
 
-func (b page) count() int { return (int(order.Uint16(b[12:])) - pageHead) / 2 }
+func (b page) kind() uint16 { return order.Uint16(b[ownFormat.head-6:]) }
+
+// offset returns the position in the page that is stored at the position at.
+func (b page) offset(at int) int { return ownFormat.base + int(order.Uint16(b[at:])) }
+
+// begin and end are the bounds of the free space in a branch or a leaf.
+func (b page) begin() int { return b.offset(ownFormat.head - 4) }
+func (b page) end() int   { return b.offset(ownFormat.head - 2) }
+
+func (b page) count() int { return (b.begin() - ownFormat.head) / 2 }
 
 func (b page) node(i int, leaf bool) (node, error) {
-	at, end := int(order.Uint16(b[pageHead+2*i:])), int(order.Uint16(b[14:]))
+	at, end := b.offset(ownFormat.head+2*i), b.end()
 	if at < end || at%2 != 0 || at+nodeHead > len(b) {
 		return node{}, errMisplacedNode
 	}
@@ -335,11 +342,14 @@ func (b page) node(i int, leaf bool) (node, error) {
 		n.room += n.room & 1
 		return n, nil
 	}
+	if ownFormat.padsKeys {
+		n.room += n.room & 1
+	}
 	inPage := n.size
 	if n.flags&inOverflow != 0 {
-		inPage = 8
+		inPage = uint64(ownFormat.pointer)
 	}
-	if inPage > uint64(len(head)-n.room) {
+	if uint64(n.room)+inPage > uint64(len(head)) {
 		return node{}, errMisplacedNode
 	}
 	n.value = head[n.room : n.room+int(inPage)]
@@ -373,8 +383,8 @@ func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error
 	} else if t.flags == numberKeys {
 		least = 1 // the free list's tree may have branch pages with only one child
 	}
-	begin, end := int(order.Uint16(b[12:])), int(order.Uint16(b[14:]))
-	if order.Uint64(b) != id || order.Uint16(b[10:]) != kind || begin > end || end > len(b) || begin < pageHead+2*least || begin%2 != 0 {
+	begin, end := b.begin(), b.end()
+	if order.Uint64(b) != id || p.isAhead(b) || b.kind() != kind || begin > end || end > len(b) || begin < ownFormat.head+2*least || begin%2 != 0 {
 		return fmt.Errorf("page %d has an invalid header", id)
 	}
 	if err := p.checkNodes(t, b, leaf, depth, low, high); err != nil {
@@ -416,7 +426,7 @@ func (p *pages) checkNodes(t *tree, b page, leaf bool, depth int, low, high []by
 		}
 		room += n.room
 	}
-	if room != len(b)-int(order.Uint16(b[14:])) {
+	if room != len(b)-b.end() {
 		return errMisplacedNode
 	}
 	return nil
@@ -443,12 +453,12 @@ func (p *pages) checkValue(t *tree, n node) error {
 	switch {
 	case n.flags == inOverflow:
 		first := order.Uint64(n.value)
-		if err := p.checkOverflow(first, int64(n.size)); err != nil {
+		if err := p.checkOverflow(n.value, int64(n.size)); err != nil {
 			return err
 		}
 		read = func() ([]byte, error) {
 			b := make([]byte, n.size)
-			_, err := p.f.ReadAt(b, int64(first)*p.size+pageHead)
+			_, err := p.f.ReadAt(b, int64(first)*p.size+int64(ownFormat.head))
 			return b, err
 		}
 	case n.flags != 0 && (n.flags != isDatabase || t.value == nil):
@@ -460,21 +470,24 @@ func (p *pages) checkValue(t *tree, n node) error {
 	return t.value(n.key, n.flags, read)
 }
 
-// checkOverflow returns an error unless the overflow pages that begin at page id can hold a value
-// of size bytes. It marks them as referenced.
-func (p *pages) checkOverflow(id uint64, size int64) error {
-	head := make([]byte, pageHead)
+// checkOverflow returns an error unless the overflow pages to which a pointer leads can hold a
+// value of size bytes. It marks them as referenced.
+func (p *pages) checkOverflow(pointer []byte, size int64) error {
+	id, head := order.Uint64(pointer), make(page, ownFormat.head)
 	if id > p.last {
 		return fmt.Errorf("page %d is out of range: the last page is %d", id, p.last)
 	}
 	if _, err := p.f.ReadAt(head, int64(id)*p.size); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
-	count := int64(order.Uint32(head[12:]))
-	if order.Uint64(head) != id || order.Uint16(head[10:]) != overflowPage || pageHead+size > count*p.size {
+	count, end := int64(order.Uint32(head[len(head)-4:])), int64(len(head))+size
+	if order.Uint64(head) != id || p.isAhead(head) || head.kind() != overflowPage || end > count*p.size {
 		return fmt.Errorf("page %d has an invalid header", id)
 	}
-	if _, err := p.f.ReadAt(head[:1], int64(id)*p.size+pageHead+size-1); err != nil {
+	if p.isAhead(pointer) || ownFormat.hasTxids && order.Uint64(pointer[16:]) != uint64(count) {
+		return fmt.Errorf("the pointer to page %d does not match that page", id)
+	}
+	if _, err := p.f.ReadAt(head[:1], int64(id)*p.size+end-1); err != nil {
 		return fmt.Errorf("the value on page %d is cut off: %w", id, err)
 	}
 	return p.use(id, uint64(count))
