@@ -22,7 +22,7 @@ import (
 
 // TestGettingStarted follows each page that shows whole files of Go, and so builds a service.
 func TestGettingStarted(t *testing.T) {
-	need.Tools(t, "curl")
+	need.Tools(t, "curl", "openssl")
 	docs := os.DirFS("../../../docs")
 	pages, err := fs.Glob(docs, "*/*.md")
 	if err != nil || len(pages) == 0 {
