@@ -33,17 +33,16 @@ func TestCommandsAreDeterministicAndUnchanged(t *testing.T) {
 // A host has an HTTP server that outlasts its restarts.
 type host struct {
 	id, dir, url string
-	network      *rafttest.StreamNetwork
+	connect      func(*fleet.Config)
 	fleet        atomic.Pointer[fleet.Fleet[Ledger]] // nil while the host is stopped
 	web          atomic.Pointer[http.Handler]
 }
 
 // startHosts starts a fleet of two shards, with one host for each letter. The seeds are a and b.
-// serve returns the URL at which it serves a host's handler.
-func startHosts(t *testing.T, ids string, serve func(*testing.T, http.Handler) string) (hosts []*host) {
-	network := new(rafttest.StreamNetwork)
+// serve returns the URL at which it serves a host's handler. connect gives a host its network.
+func startHosts(t *testing.T, ids string, serve func(*testing.T, http.Handler) string, connect func(*fleet.Config)) (hosts []*host) {
 	for id := range strings.SplitSeq(ids, "") {
-		h := &host{id: id, dir: t.TempDir(), network: network}
+		h := &host{id: id, dir: t.TempDir(), connect: connect}
 		h.url = serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if h.fleet.Load() == nil {
 				panic(http.ErrAbortHandler)
@@ -57,12 +56,22 @@ func startHosts(t *testing.T, ids string, serve func(*testing.T, http.Handler) s
 	return hosts
 }
 
+// inMemory returns a function that connects hosts without ports.
+func inMemory() func(*fleet.Config) {
+	network := new(rafttest.StreamNetwork)
+	return func(c *fleet.Config) {
+		network.Reconnect(c.Host.ID)
+		c.Seeds, c.Host.Stream = []string{"a", "b"}, network.Listen(c.Host.ID)
+	}
+}
+
 func (h *host) start(t *testing.T) {
-	h.network.Reconnect(h.id)
-	f, err := fleet.Open(fleet.Config{
-		Endpoint: h.url, Zone: "<" + h.id + ">", Shards: 2, Seeds: []string{"a", "b"}, DeadAfter: time.Hour,
-		Host: raftgroups.Config{ID: h.id, Dir: h.dir, Stream: h.network.Listen(h.id), Silence: time.Second / 2, Logger: slog.New(slog.DiscardHandler)},
-	}, ledger)
+	config := fleet.Config{
+		Endpoint: h.url, Zone: "<" + h.id + ">", Shards: 2, DeadAfter: time.Hour,
+		Host: raftgroups.Config{ID: h.id, Dir: h.dir, Silence: time.Second / 2, Logger: slog.New(slog.DiscardHandler)},
+	}
+	h.connect(&config)
+	f, err := fleet.Open(config, ledger)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +133,7 @@ func testAnyHost(t *testing.T) {
 	t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // Dials and calls run out.
 	var urls []string
 	web := memoryWeb{}
-	for _, h := range startHosts(t, "abcd", web.serve) { // Each shard is missing on one host.
+	for _, h := range startHosts(t, "abcd", web.serve, inMemory()) { // Each shard is missing on one host.
 		urls = append(urls, h.url)
 	}
 	everywhere := func(method, path, token, want string) {

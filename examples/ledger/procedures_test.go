@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -95,7 +96,7 @@ func readProcedures(t *testing.T) string {
 }
 
 func TestPageHasTheProcedures(t *testing.T) {
-	page := send("GET", startHosts(t, "a", serveOnLoopback)[0].url+"/fleet/", "")
+	page := send("GET", startHosts(t, "a", serveOnLoopback, inMemory())[0].url+"/fleet/", "")
 	for _, command := range regexp.MustCompile(`(?s)<pre>.*?</pre>`).FindAllString(readProcedures(t), -1) {
 		if !strings.Contains(page, command) {
 			t.Errorf("the page lacks %s", command)
@@ -115,8 +116,9 @@ func TestProceduresRefuseUnsetVariables(t *testing.T) {
 // An operator runs the procedures' commands on a fleet, in which each account has 100 at first.
 type operator struct {
 	*testing.T
-	hosts []*host
-	dir   string // The directory has raftctl and the token.
+	hosts     []*host
+	addresses map[string]string // by the ID of the host
+	dir       string            // The directory has raftctl, the token and the secret.
 }
 
 var accounts = []string{"ann", "bob", "cy", "dee", "eve", "flo"}
@@ -124,9 +126,16 @@ var accounts = []string{"ann", "bob", "cy", "dee", "eve", "flo"}
 func newOperator(t *testing.T, ids string) *operator {
 	need.Tools(t, "sh", "curl", "find")
 	t.Parallel()
-	o := &operator{t, startHosts(t, ids, serveOnLoopback), t.TempDir()}
+	o, secret := &operator{T: t, addresses: map[string]string{}, dir: t.TempDir()}, strings.Repeat("5e", 32)
+	for i, address := range child.FreeAddrs(t, len(ids)) {
+		o.addresses[ids[i:i+1]] = address
+	}
+	o.hosts = startHosts(t, ids, serveOnLoopback, func(c *fleet.Config) {
+		c.Seeds, c.Host.Advertise, c.Host.Secret = []string{o.addresses["a"], o.addresses["b"]}, o.addresses[c.Host.ID], secret
+	})
 	self, err := os.Executable()
-	if err := errors.Join(err, os.WriteFile(filepath.Join(o.dir, "token"), []byte("secret\n"), 0o600)); err != nil {
+	if err := errors.Join(err, os.WriteFile(filepath.Join(o.dir, "token"), []byte("secret\n"), 0o600),
+		os.WriteFile(filepath.Join(o.dir, "secret"), []byte(secret), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	need.Symlink(t, self, filepath.Join(o.dir, "raftctl"))
@@ -184,13 +193,13 @@ func (o *operator) run(s step, h *host, want string, variables ...string) (outpu
 	case `start "${HOST:?}"`:
 		h.start(o.T)
 	default:
-		urls := "URLS="
+		addresses := "ADDRESSES="
 		for _, h := range o.running() {
-			urls += h.url + "/raft/ "
+			addresses += o.addresses[h.id] + " "
 		}
 		await(o.T, want, func() string {
 			c := exec.Command("sh", "-c", s.command+"; echo exit $?")
-			c.Dir, c.Env = o.dir, append(os.Environ(), "no_proxy=*", "GORACE=atexit_sleep_ms=0", "HOST="+h.id, "DIR="+h.dir, "URL="+h.url, urls)
+			c.Dir, c.Env = o.dir, append(os.Environ(), "no_proxy=*", "GORACE=atexit_sleep_ms=0", "HOST="+h.id, "DIR="+h.dir, "URL="+h.url, addresses)
 			c.Env = append(append(c.Env, fmt.Sprint("BACKUP=backup", time.Now().UnixNano())), variables...)
 			out, err := c.CombinedOutput()
 			output = fmt.Sprint(string(out), err)
@@ -312,7 +321,7 @@ func TestProceduresRecoverAndRestoreAShardAndReplaceADirectory(t *testing.T) {
 func TestRaftctlRestoresAFleet(t *testing.T) {
 	need.Slow(t)
 	t.Parallel()
-	hosts := startHosts(t, "abcd", serveOnLoopback)
+	hosts := startHosts(t, "abcd", serveOnLoopback, inMemory())
 	everywhere := func(method, path, want string) {
 		t.Helper()
 		for _, h := range hosts {
