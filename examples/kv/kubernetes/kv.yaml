@@ -1,4 +1,5 @@
 # This manifest runs three nodes of kv and a nightly backup. docs/guides/kubernetes.md has the commands.
+# The backups need the claim in kv-backups.yaml.
 
 # This headless service gives each pod a DNS name that survives a change of its IP address, such as kv-0.kv-peers.
 apiVersion: v1
@@ -106,8 +107,8 @@ spec:
         - name: credentials
           projected:
             sources:
-              - secret: {name: kv-admin} # the file token, which the jobs have too
-              - secret: {name: kv-raft} # the file secret, which only the nodes have
+              - secret: {name: kv-admin} # the file token
+              - secret: {name: kv-raft} # the file secret, which the jobs have too
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -125,15 +126,6 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app: kv}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: kv-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 30Gi}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -168,19 +160,19 @@ spec:
                 - kv-backup # deploy/kv-backup says what it keeps and deletes
                 - /backups
                 - "14" # the number of backups to keep
-                - http://kv-0.kv-peers:8000/raft/
-                - http://kv-1.kv-peers:8000/raft/
-                - http://kv-2.kv-peers:8000/raft/
+                - kv-0.kv-peers:7000 # the Raft port is encrypted, and the HTTP port is not
+                - kv-1.kv-peers:7000
+                - kv-2.kv-peers:7000
               env:
-                - {name: RAFTCTL_TOKEN_FILE, value: /etc/kv/token}
+                - {name: RAFTCTL_TLS, value: /etc/kv/secret}
               securityContext:
                 allowPrivilegeEscalation: false
                 capabilities: {drop: [ALL]}
               volumeMounts:
                 - {name: backups, mountPath: /backups}
-                - {name: token, mountPath: /etc/kv, readOnly: true}
+                - {name: raftctl, mountPath: /etc/kv, readOnly: true}
           volumes:
             - name: backups
               persistentVolumeClaim: {claimName: kv-backups}
-            - name: token
-              secret: {secretName: kv-admin}
+            - name: raftctl
+              secret: {secretName: kv-raft}

@@ -53,8 +53,8 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	script, err := filepath.Abs(filepath.Join(deployDir, "kv-backup"))
 	must(t, err)
 	must(t, os.Symlink(script, filepath.Join(k.dir, "kv-backup")))
-	token := rand.Text()
-	for file, content := range map[string]string{"token/token": token, "credentials/token": token, "credentials/secret": fmt.Sprintf("%x", rand.Text())} {
+	secret := fmt.Sprintf("%x", rand.Text())
+	for file, content := range map[string]string{"credentials/token": rand.Text(), "credentials/secret": secret, "raftctl/secret": secret} {
 		must(t, os.WriteFile(filepath.Join(k.volume("", filepath.Dir(file)), filepath.Base(file)), []byte(content), 0o600))
 	}
 	for _, port := range k.container().Ports {
@@ -117,7 +117,7 @@ func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 		pairs = append(pairs, m.Path, k.volume(p.name, m.Name))
 	}
 	for number, port := range k.ports {
-		pairs = append(pairs, "=:"+number, "="+p.ip.String()+":"+port, ":"+number, ":"+port)
+		pairs = append(pairs, "=:"+number, "="+p.ip.String()+":"+port, "localhost:"+number, p.ip.String()+":"+port, ":"+number, ":"+port)
 	}
 	var args []string
 	for _, env := range c.Env {

@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -27,7 +28,7 @@ func TestKubernetes(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	t.Parallel()
-	manifest := readManifest(t)
+	manifest := readManifest(t, "kv.yaml")
 	k, written := newKubernetes(t, manifest), 0
 	write := func(p *pod) {
 		written++
@@ -103,7 +104,7 @@ func TestKubernetes(t *testing.T) {
 	write(k.pods[0])
 
 	t.Log("the scheduled backup runs")
-	checkBackupJob(k, manifest["CronJob"][0].Spec.JobTemplate.Spec)
+	checkBackupJob(k, manifest["CronJob"][0].Spec.JobTemplate.Spec, "secret", fmt.Appendf(nil, "%x", rand.Text()))
 
 	t.Log("the jobs restore that backup")
 	write(k.pods[0])
@@ -205,14 +206,16 @@ func runFromGuide(k *kubernetes, text string) {
 	})
 }
 
-// The guide's steps change from the secret to one certificate that all pods share. Its commands
-// then add and remove a server, for which the certificate is renewed without a restart.
+// The guide's steps change from the secret to one certificate that all pods share, and to another
+// for the nightly job. Its commands then add and remove a server, for which the certificate is
+// renewed without a restart.
 func TestKubernetesScalesWithASharedCertificate(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	t.Parallel()
-	k := newKubernetes(t, readManifest(t))
+	manifest := readManifest(t, "kv.yaml")
+	k := newKubernetes(t, manifest)
 	k.reconcile(func(*pod) {})
 	rollOut := func() {
 		for _, p := range k.pods {
@@ -234,18 +237,32 @@ func TestKubernetesScalesWithASharedCertificate(t *testing.T) {
 	must(t, err)
 	ca, _, err := authority.PEM()
 	must(t, errors.Join(err, os.WriteFile(filepath.Join(k.volume("", "ca"), "ca.crt"), ca, 0o600)))
-	issue := func(names ...string) {
-		issued, err := authority.Issue(names...)
+	combined := func(by *certs.Authority, names ...string) []byte {
+		issued, err := by.Issue(names...)
 		must(t, err)
 		cert, key, err := certs.PEM(issued)
+		must(t, err)
+		return append(key, cert...)
+	}
+	issue := func(names ...string) {
 		file := filepath.Join(k.volume("", "tls"), "tls-combined.pem")
-		must(t, errors.Join(err, os.WriteFile(file+".new", append(key, cert...), 0o600), os.Rename(file+".new", file)))
+		must(t, errors.Join(os.WriteFile(file+".new", combined(authority, names...), 0o600), os.Rename(file+".new", file)))
 	}
 	issue("kv-0", "kv-1", "kv-2")
 	rollOut()
 	c.Command = slices.DeleteFunc(c.Command, func(arg string) bool { return strings.HasPrefix(arg, "-secret-file=") })
 	rollOut()
 	runFromGuide(k, "raftctl status http://kv-0")
+
+	job := manifest["CronJob"][0].Spec.JobTemplate.Spec
+	_, lines, _ = strings.Cut(readKubernetesGuide(t), "```yaml\n   env:")
+	lines, _, _ = strings.Cut(lines, "```")
+	must(t, yaml.Unmarshal([]byte("   env:"+lines), &job.Template.Spec.Containers[0]))
+	stranger, err := certs.NewAuthority("stranger")
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(k.volume("", "raftctl"), "ca.crt"), ca, 0o600))
+	must(t, os.WriteFile(filepath.Join(k.volume("", "raftctl"), "tls-combined.pem"), combined(authority, "kv-jobs"), 0o600))
+	checkBackupJob(k, job, "tls-combined.pem", combined(stranger, "kv-jobs"))
 
 	issue("kv-0", "kv-1", "kv-2", "kv-3")
 	c.Command[slices.IndexFunc(c.Command, func(arg string) bool { return strings.HasPrefix(arg, "-join=") })] += ",kv-3.kv-peers:7000"
@@ -286,9 +303,9 @@ func TestJobsStopAfterADryRun(t *testing.T) {
 	}
 }
 
-// checkBackupJob runs the backup job twice. With a wrong token it must fail. With the right token
-// it must succeed, although the first pod is down.
-func checkBackupJob(k *kubernetes, spec jobSpec) {
+// checkBackupJob runs the backup job twice. With wrong credentials in the file of that name it must
+// fail. With the right ones it must succeed, although the first pod is down.
+func checkBackupJob(k *kubernetes, spec jobSpec, name string, wrong []byte) {
 	t, job := k.t, spec.Template
 	if slices.ContainsFunc(k.services, func(s object) bool { return s.selects(job) }) {
 		t.Error("a service leads to the pod of the backup")
@@ -306,15 +323,15 @@ func checkBackupJob(k *kubernetes, spec jobSpec) {
 		must(t, err)
 		return names
 	}
-	file := filepath.Join(k.volume("", "token"), "token")
-	token, err := os.ReadFile(file)
+	file := filepath.Join(k.volume("", "raftctl"), name)
+	right, err := os.ReadFile(file)
 	must(t, err)
 
-	must(t, os.WriteFile(file, []byte("wrong"), 0o600))
+	must(t, os.WriteFile(file, wrong, 0o600))
 	if run(job.Spec.Containers[0]) == nil || len(backups()) > 0 {
-		t.Fatalf("the job has succeeded with a wrong token, or has left %q", backups())
+		t.Fatalf("the job has succeeded with wrong credentials, or has left %q", backups())
 	}
-	must(t, os.WriteFile(file, token, 0o600))
+	must(t, os.WriteFile(file, right, 0o600))
 	must(t, k.pods[0].Stop(syscall.SIGTERM, 0))
 	k.gone(k.pods[0])
 	k.await("the job succeeds", func() bool { return run(job.Spec.Containers[0]) == nil })

@@ -112,9 +112,9 @@ func (o *object) selects(t podTemplate) bool {
 	return len(labels) > 0
 }
 
-// readManifest returns the objects of the manifest by their kind.
-func readManifest(t *testing.T) map[string][]object {
-	text, err := os.ReadFile(filepath.Join(defaultKV, "kubernetes", "kv.yaml"))
+// readManifest returns the objects of a manifest by their kind.
+func readManifest(t *testing.T, name string) map[string][]object {
+	text, err := os.ReadFile(filepath.Join(defaultKV, "kubernetes", name))
 	must(t, err)
 	all := map[string][]object{}
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
@@ -145,6 +145,32 @@ func readJobs(t *testing.T, argument string) map[string]object {
 	return jobs
 }
 
+// "kubectl delete -f kv.yaml" deletes every object of that file, and with a claim its data.
+func TestBackupsOutlastTheManifest(t *testing.T) {
+	manifest := readManifest(t, "kv.yaml")
+	if claims := manifest["PersistentVolumeClaim"]; len(claims) > 0 {
+		t.Errorf("kv.yaml has the claim %s", claims[0].Metadata.Name)
+	}
+	used := manifest["CronJob"][0].Spec.JobTemplate.Spec.Template.Spec.Volumes[0].Claim.Name
+	if made := readManifest(t, "kv-backups.yaml")["PersistentVolumeClaim"][0].Metadata.Name; made != used {
+		t.Errorf("kv-backups.yaml has the claim %s, but the nightly job uses %s", made, used)
+	}
+}
+
+// The HTTP port is plain, so no job may use it, and the guide may send the token only within a pod.
+func TestNoTokenOrBackupLeavesAPodInTheClear(t *testing.T) {
+	for _, job := range slices.AppendSeq(readManifest(t, "kv.yaml")["CronJob"], maps.Values(readJobs(t, "kv-0"))) {
+		if strings.Contains(job.text, "http://") {
+			t.Errorf("the job %s uses plain HTTP", job.Metadata.Name)
+		}
+	}
+	for line := range strings.Lines(readKubernetesGuide(t)) {
+		if strings.Contains(line, " -token-file") && !strings.HasSuffix(line, " http://localhost:8000/raft/\n") {
+			t.Errorf("this command may send the token over the network: %s", line)
+		}
+	}
+}
+
 // The API server must accept every object without a warning, even under the strictest Pod Security
 // Standard.
 func TestManifestIsValid(t *testing.T) {
@@ -160,7 +186,8 @@ func TestManifestIsValid(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	all := readManifest(t)
+	all := readManifest(t, "kv.yaml")
+	maps.Copy(all, readManifest(t, "kv-backups.yaml"))
 	all["Job"] = slices.Collect(maps.Values(readJobs(t, "kv-0")))
 	for kind, objects := range all {
 		for _, o := range objects {

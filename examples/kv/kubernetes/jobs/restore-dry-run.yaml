@@ -20,15 +20,17 @@ spec:
       containers:
         - name: job
           image: registry.example/kv:1
-          command: [raftctl, restore, -token-file, /etc/kv/token, /backups/BACKUP, "http://kv:8000/raft/"]
+          command: [raftctl, restore, /backups/BACKUP, "kv-0.kv-peers:7000", "kv-1.kv-peers:7000", "kv-2.kv-peers:7000"]
+          env:
+            - {name: RAFTCTL_TLS, value: /etc/kv/secret}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: backups, mountPath: /backups, readOnly: true}
-            - {name: token, mountPath: /etc/kv, readOnly: true}
+            - {name: raftctl, mountPath: /etc/kv, readOnly: true}
       volumes:
         - name: backups
           persistentVolumeClaim: {claimName: kv-backups}
-        - name: token
-          secret: {secretName: kv-admin}
+        - name: raftctl
+          secret: {secretName: kv-raft}
