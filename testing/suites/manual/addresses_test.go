@@ -59,6 +59,9 @@ func (d *deployment) moveAstray(id, host string) {
 	must(d.t, d.systemd.stop(id+"/kv"))
 	d.setHost(id, spareHost)
 	record := blockWith(d.t, "members.md#the-old-address-still-works", "curl")
+	if d.hasSecret {
+		record = strings.Replace(record, "via=n1", "via=$(leader_last | tail -n 1)", 1)
+	}
 	d.await("a leader to record the move", func() bool {
 		_, err := d.shell(record)
 		return err == nil

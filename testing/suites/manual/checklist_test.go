@@ -72,7 +72,7 @@ func testChecklist(t *testing.T, d *deployment) {
 	d.follow(procedure(t, "backups.md#restore-into-a-new-cluster")...)
 	d.checkWrites(had, "the restore")
 	d.checkAgreement(firstServers)
-	if out, _ := d.shell("raftctl restore $backup $(urls)"); !strings.Contains(out, "of another cluster") {
+	if out, _ := d.shell("raftctl restore $backup $(admin_addresses)"); !strings.Contains(out, "of another cluster") {
 		t.Errorf("the cluster is not a new one:\n%s", out)
 	}
 

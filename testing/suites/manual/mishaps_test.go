@@ -279,3 +279,28 @@ func TestNoServerIsInstalledBesideAnUnusedSecret(t *testing.T) {
 		t.Errorf("the function should only refuse:\n%s", out)
 	}
 }
+
+// With a secret the HTTP port is plain, so no command of a guide may send the token or a backup there
+// from the operator's machine.
+func TestSecretKeepsTokenAndBackupsOffPlainHTTP(t *testing.T) {
+	const standIns = `raftctl() { echo "raftctl $* ${RAFTCTL_TOKEN_FILE-}"; }; curl() { echo "curl $*"; }; gzip() { :; }`
+	functions := readText(t, repository+"/deploy/kv-cluster.sh") + "ssh() { :; }"
+	pages, err := filepath.Glob(repository + "/docs/guides/*.md")
+	must(t, err)
+	sensitive, checked := regexp.MustCompile(`raftctl (backup|restore)|Bearer|curl_with_token`), 0
+	for _, page := range pages {
+		for _, m := range fence.FindAllStringSubmatch(readText(t, page), -1) {
+			if m[2] != "sh" || !sensitive.MatchString(m[3]) {
+				continue
+			}
+			checked++
+			out := paste(t, "touch secret old-token", functions, standIns, "server=n2 via=n1", m[3])
+			if strings.Contains(out, "http://") || strings.Contains(out, "/token") {
+				t.Errorf("%s:%s\nruns:\n%s", page, m[3], out)
+			}
+		}
+	}
+	if checked == 0 {
+		t.Error("the guides have no such command")
+	}
+}

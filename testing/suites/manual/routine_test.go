@@ -55,7 +55,9 @@ func testRoutineWork(t *testing.T, d *deployment) {
 
 	d.follow(procedure(t, "monitoring.md#mount-the-admin-handler")...)
 	d.follow(procedure(t, "backups.md#take-a-backup")...)
-	d.follow(procedure(t, "backups.md#use-curl")...)
+	if !d.hasSecret {
+		d.follow(procedure(t, "backups.md#use-curl")...)
+	}
 	write("1")
 	d.run("back_up_now")
 	write("2")
@@ -114,7 +116,9 @@ func testRoutineWork(t *testing.T, d *deployment) {
 		d.run("cp secret old-secret")
 		for _, b := range blocksIn(manualSection(t, "secret.md#replace-the-secret")) {
 			d.follow(b) // the step after each block is in prose
+			d.run(inlineCommands(t, "secret.md#replace-the-secret", "put secret [^`]*")[0])
 			d.run("for id in $(ids); do install_server $id; done\none_at_a_time restart_server")
+			backUp()
 		}
 		d.checkAgreement(members)
 	} else {
@@ -163,7 +167,7 @@ func (d *deployment) checkAgreement(members []string) {
 		must(d.t, err)
 		return settings[name]
 	}
-	copies := map[string]string{"backups/etc/kv-backup/token": "token"}
+	copies := map[string]string{}
 	var addresses, urls []string
 	for _, id := range members {
 		addresses, urls = append(addresses, d.address(id, "7000")), append(urls, d.url(id, "/raft/"))
@@ -174,7 +178,11 @@ func (d *deployment) checkAgreement(members []string) {
 			copies[id+"/etc/kv/server.pem"], copies[id+"/etc/kv/ca.crt"] = id+".pem", "ca.crt"
 		}
 	}
-	if !d.hasSecret {
+	timersList := urls
+	if d.hasSecret {
+		copies["backups/etc/kv-backup/secret"], timersList = "secret", addresses
+	} else {
+		copies["backups/etc/kv-backup/token"] = "token"
 		copies["backups/etc/kv-backup/ops.pem"], copies["backups/etc/kv-backup/ca.crt"] = "ops.pem", "ca.crt"
 		copies["monitor/etc/prometheus/raft-ca.crt"] = "ca.crt"
 	}
@@ -190,7 +198,7 @@ func (d *deployment) checkAgreement(members []string) {
 			d.t.Fatalf("%s still runs", machine)
 		}
 	}
-	expect("the timer's list", setting("backups", "etc/kv-backup.env", "URLS"), strings.Join(urls, " "))
+	expect("the timer's list", setting("backups", "etc/kv-backup.env", "URLS"), strings.Join(timersList, " "))
 	expect("the list of members", d.run(`raftctl status $(addresses) | awk '$2 ~ /:[0-9]+$/ { print $1 }' | sort`),
 		strings.Join(slices.Sorted(slices.Values(members)), "\n")+"\n")
 	if _, ok := d.systemd.activeTimers.Load("backups/kv-backup.timer"); !ok {
