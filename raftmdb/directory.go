@@ -56,19 +56,6 @@ type directory struct {
 	file vfs.File
 }
 
-// absolute returns a path that leads to the same directory after the working directory has changed.
-// [filepath.Abs] may begin with $PWD, and then resolves ".." wrongly if that has a symbolic link.
-func absolute(path string) (string, error) {
-	if filepath.IsAbs(path) {
-		return path, nil
-	}
-	wd, err := syscall.Getwd()
-	if err != nil {
-		return "", fmt.Errorf("raftmdb: finding the working directory for %s: %w", path, err)
-	}
-	return filepath.Join(wd, path), nil
-}
-
 // openDirectory locks the directory of an LMDB environment. It creates the directory and the
 // environment if they are missing. If sync is true, it also fsyncs what it creates.
 func openDirectory(path string, sync bool) (*directory, error) {

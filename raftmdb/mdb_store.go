@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/reserve"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 var (
@@ -99,10 +100,7 @@ func openAt(path string, mapSize uint64, sync bool) (*MDBStore, error) {
 	if err := checkLibrary(); err != nil {
 		return nil, err
 	}
-	path, err := absolute(path)
-	if err != nil {
-		return nil, err
-	}
+	path = filepath.Clean(vfs.Absolute(path))
 	dir, err := openDirectory(path, sync)
 	if err != nil {
 		return nil, err

@@ -26,7 +26,8 @@
 //
 // Every server runs every command, and must get the same result. A command may use only its own
 // fields, the state and its [Tx]: no clock, random number, global variable, or range over a Go map.
-// Floating-point arithmetic can differ between types of CPU, so count money in integers.
+// Floating-point arithmetic can differ between types of CPU, so count money in integers. A new
+// Go can bring other Unicode tables, so validate text and change its case before the call.
 //
 // # Upgrades
 //
