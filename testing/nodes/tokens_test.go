@@ -3,13 +3,13 @@ package nodes
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests that tokens keep rising through restores and recoveries.
@@ -105,6 +105,7 @@ func TestTokensRiseThroughRestoresAndRecoveries(t *testing.T) {
 		for range 3 {
 			lead, followers := c.split()
 			survivor := followers[0]
+			lead.apply("a")
 			c.converge()
 			survivor.stop()
 			lead.restoreCommands("restored")
@@ -115,6 +116,7 @@ func TestTokensRiseThroughRestoresAndRecoveries(t *testing.T) {
 			survivor.start()
 			next()
 			c.addAgain(survivor)
+			time.Sleep(time.Minute) // Each recovery adds millions, which the clock must make up for.
 		}
 	})
 }
@@ -134,53 +136,133 @@ func TestRecoveredClusterAddsALoneServer(t *testing.T) {
 	})
 }
 
-// withoutClusterField makes the network drop the cluster ID from a leader's requests.
-func withoutClusterField(c *cluster) {
-	c.net.Intercept(func(m rafttest.Message) error {
-		switch req := m.Request.(type) {
-		case *raft.AppendEntriesRequest:
-			req.Cluster = 0
-		case *raft.InstallSnapshotRequest:
-			req.Cluster = 0
+// A former member still has a leader when the operator adds it to the recovered cluster.
+func TestRecoveredClusterAddsARunningFormerMember(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		bubble(t, options{size: size}, func(t *testing.T, c *cluster) {
+			lead, former, survivor := c.leader(), c.nodes[:size], c.add()
+			survivor.start()
+			c.must(lead.AddNonvoter(survivor.id, survivor.addr, 0, 0))
+			lead.apply("a")
+			c.expect("a")
+			c.stopAll()
+			survivor.recoverWith(false, members(survivor))
+			survivor.start()
+			c.leaderOf(survivor).apply("b")
+			for _, n := range former {
+				n.start()
+			}
+			c.leaderOf(former...)
+			for _, n := range former {
+				c.must(survivor.AddNonvoter(n.id, n.addr, 0, 0))
+			}
+			c.expect("a", "b")
+		})
+	}
+}
+
+// A repeated recovery takes the term ahead of the clock, and the backup goes into a new cluster.
+func TestRestoreExceedsTheTermOfItsBackup(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		n := c.leader()
+		n.apply("a")
+		n.stop()
+		n.recoverWith(false, members(n))
+		n.recoverWith(false, members(n))
+		n.start()
+		c.leader().apply("b")
+		used := n.token()
+		var backup bytes.Buffer
+		if err := n.Backup(t.Context(), &backup); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		n.stop()
+		fresh := c.add()
+		fresh.bootstrap(members(fresh))
+		fresh.start()
+		if err := c.leader().RestoreBackup(t.Context(), &backup); err != nil {
+			t.Fatal(err)
+		}
+		c.expectAbove(fresh.token(), used)
 	})
 }
 
-// Two survivors are recovered by mistake, and each takes a write. The second then adds the first.
+// dropsClusterIDs is a transport with an encoding of its own, which lacks the field Cluster.
+type dropsClusterIDs struct{ raft.Transport }
+
+func (dropsClusterIDs) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (d dropsClusterIDs) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	sent := *req
+	sent.Cluster = 0
+	defer func() { resp.Cluster = 0 }()
+	return d.Transport.AppendEntries(id, to, &sent, resp)
+}
+
+func (d dropsClusterIDs) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	sent := *req
+	sent.Cluster = 0
+	defer func() { resp.Cluster = 0 }()
+	return d.Transport.RequestVote(id, to, &sent, resp)
+}
+
+func (d dropsClusterIDs) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	sent := *req
+	sent.Cluster = 0
+	defer func() { resp.Cluster = 0 }()
+	return d.Transport.InstallSnapshot(id, to, &sent, resp, data)
+}
+
+// Two survivors are recovered by mistake, and each takes a write and a new member. The second then
+// adds the first and its member, or the two add each other.
 func TestLaterRecoveryErasesNoOtherSurvivor(t *testing.T) {
-	for name, prepare := range map[string]func(*cluster){
-		"with cluster IDs":          func(*cluster) {},
-		"with stores that lack one": func(c *cluster) { c.nodes[0].isOld, c.nodes[1].isOld = true, true },
-		"with requests without one": withoutClusterField,
+	for name, prepare := range map[string]func(*node){
+		"with cluster IDs":          func(*node) {},
+		"with stores that lack one": func(n *node) { n.isOld = true },
+		"with IDs turned off":       func(n *node) { n.conf.ClusterIDDisabled = true },
+		"with IDs dropped":          func(n *node) { n.wire = func(t raft.Transport) raft.Transport { return dropsClusterIDs{t} } },
 	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, options{size: 2}, func(t *testing.T, c *cluster) {
-				c.leader().apply("a")
-				c.expect("a")
-				c.stopAll()
-				prepare(c)
-				for _, n := range c.nodes {
-					time.Sleep(10 * time.Minute)
-					var stable raft.StableStore = n.disk
-					if n.isOld {
-						stable = withoutClusterKey{n.disk}
-					}
-					if err := raft.RecoverCluster(n.conf, nil, n.logs, stable, n.snaps, c.net.Join(n.addr), members(n)); err != nil {
-						t.Fatal(err)
+		for _, isMutual := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", mutual=", isMutual), func(t *testing.T) {
+				bubble(t, options{size: 2, prepare: prepare}, func(t *testing.T, c *cluster) {
+					c.leader().apply("a")
+					c.expect("a")
+					c.stopAll()
+					first, second, member := c.nodes[0], c.nodes[1], c.add()
+					for _, n := range []*node{first, second} {
+						time.Sleep(10 * time.Minute)
+						var stable raft.StableStore = n.disk
+						if n.isOld {
+							stable = withoutClusterKey{n.disk}
+						}
+						if err := raft.RecoverCluster(n.conf, nil, n.logs, stable, n.snaps, c.net.Join(n.addr), members(n)); err != nil {
+							t.Fatal(err)
+						}
+						c.history.forget()
+						n.start()
+						c.leaderOf(n).apply(string(n.id))
 					}
 					c.history.forget()
-					n.start()
-					c.leaderOf(n).apply(string(n.id))
-				}
-				first, second := c.nodes[0], c.nodes[1]
-				_ = second.AddNonvoter(first.id, first.addr, 0, 0).Error() // it may be refused
-				time.Sleep(5 * time.Minute)
-				if got := first.fsm.list(); !slices.Equal(got, []string{"a", string(first.id)}) {
-					t.Errorf("the first survivor has %q", got)
-				}
+					member.start()
+					c.must(first.AddNonvoter(member.id, member.addr, 0, 0))
+					c.converge(first, member)
+					if isMutual {
+						first.AddVoter(second.id, second.addr, 0, 0)
+						time.Sleep(time.Minute)
+					}
+					second.AddNonvoter(first.id, first.addr, 0, 0)
+					second.AddNonvoter(member.id, member.addr, 0, 0)
+					time.Sleep(5 * time.Minute)
+					for _, n := range []*node{first, member} {
+						if got := n.fsm.list(); !slices.Equal(got, []string{"a", string(first.id)}) {
+							t.Errorf("%s has %q", n.id, got)
+						}
+					}
+				})
 			})
-		})
+		}
 	}
 }
 
