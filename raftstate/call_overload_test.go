@@ -18,52 +18,57 @@ func (toil) Apply(*bank, *Tx) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-// renew replaces a timer, if the state shows that it exists.
-type renew struct{}
+// refusedRenewal replaces a timer, and is then rejected.
+type refusedRenewal struct{}
 
-func (renew) Apply(s *bank, tx *Tx) (struct{}, error) {
-	if s.N == 0 {
-		return struct{}{}, errors.New("no such lease")
-	}
-	tx.After("lease", time.Hour, add{1})
+func (refusedRenewal) Apply(_ *bank, tx *Tx) (struct{}, error) {
+	tx.After("pending", time.Hour, add{1})
+	return struct{}{}, errors.New("no such lease")
+}
+
+// keepAlive sets or renews a lease.
+type keepAlive struct{ For time.Duration }
+
+func (c keepAlive) Apply(_ *bank, tx *Tx) (struct{}, error) {
+	tx.Lease("pending", c.For, add{1})
 	return struct{}{}, nil
 }
 
-// Under overload, no call that may renew or cancel a timer is held back. Other calls are.
-func TestGateHoldsBackNoRenewal(t *testing.T) {
-	lease := plan{Name: "lease", Delay: time.Hour, Add: add{1}}
+// Under overload, a call is held back unless it stops a timer that has run for half of its time.
+func TestGateHoldsARenewalUntilHalfTime(t *testing.T) {
+	timer, lease := calling(plan{Name: "pending", Delay: time.Hour, Add: add{1}}), calling(keepAlive{time.Hour})
+	const early, late = 29 * time.Minute, 31 * time.Minute
 	for name, tt := range map[string]struct {
-		before []func(context.Context, *Replica[bank]) error
-		call   func(context.Context, *Replica[bank]) error
-		isHeld bool
+		first, call func(context.Context, *Replica[bank]) error
+		after       time.Duration
+		isHeld      bool
 	}{
-		"a command beside a timer": {before: list(calling(lease)), call: calling(add{1}), isHeld: true},
-		"after a rejection":        {before: list(calling(renew{})), call: calling(renew{})},
-		"a timer":                  {before: list(calling(lease)), call: calling(lease)},
-		"a cancellation":           {before: list(calling(cancel{"x"})), call: calling(cancel{"lease"})},
-		"the first renewal, which the dry run rejects": {call: calling(renew{})},
-		"a later one": {before: list(calling(add{1}), calling(renew{}), calling(add{-1})), call: calling(renew{})},
+		"a command beside a timer":   {timer, calling(add{1}), late, true},
+		"a new timer":                {timer, calling(plan{Name: "new", Delay: time.Second, Add: add{1}}), late, true},
+		"a timer that has fired":     {timer, timer, 2 * time.Hour, true},
+		"a rejected renewal":         {timer, calling(refusedRenewal{}), late, true},
+		"an early replacement":       {timer, timer, early, true},
+		"a late replacement":         {timer, timer, late, false},
+		"a late cancellation":        {timer, calling(cancel{"pending"}), late, false},
+		"an early renewal":           {lease, lease, early, true},
+		"a late renewal":             {lease, lease, late, false},
+		"half time while it is held": {lease, lease, 30*time.Minute - 1300*time.Millisecond, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := New[bank]("bank", Commands{"add": add{}, "cancel": cancel{}, "plan": plan{}, "renew": renew{}, "toil": toil{}})
-			runCluster(t, m, 3, func(t *testing.T, c *cluster[bank]) {
-				leader := c.leader(0)
-				for _, call := range tt.before {
-					_ = call(c.context(), c.at(leader)) // One is rejected.
-				}
-				mustCall(c, leader+1, add{})
-				overload(c.at(leader + 1))
+			m := New[bank]("bank", Commands{"add": add{}, "cancel": cancel{}, "plan": plan{}, "refused": refusedRenewal{}, "keep": keepAlive{}, "toil": toil{}})
+			runCluster(t, m, 1, func(t *testing.T, c *cluster[bank]) {
+				must(t, tt.first(c.context(), c.at(0)))
+				time.Sleep(tt.after)
+				overload(c.at(0))
 				ctx, stop := context.WithTimeout(t.Context(), 500*time.Millisecond)
 				defer stop()
-				err := tt.call(ctx, c.at(leader+1))
+				err := tt.call(ctx, c.at(0))
 				matches(t, err, []error{context.DeadlineExceeded})
 				same(t, errors.Is(err, raft.ErrNoEffect), tt.isHeld)
 			})
 		})
 	}
 }
-
-func list[T any](items ...T) []T { return items }
 
 func calling[R any](command Command[bank, R]) func(context.Context, *Replica[bank]) error {
 	return func(ctx context.Context, r *Replica[bank]) error {
