@@ -14,8 +14,13 @@ import "time"
 // undoes a step. Each wait is measured on one monotonic clock, and the waits do not overlap, so
 // together they last at least as long as the lease.
 
-// maxLeaseStep limits the time that a lease gains when a server restarts and begins a wait again.
-const maxLeaseStep = 10 * time.Minute
+const (
+	// maxLeaseStep limits the time that a lease gains when a server restarts and begins a wait again.
+	maxLeaseStep = 10 * time.Minute
+
+	// entriesPerLease is how many entries end a lease whose steps maxLeaseStep does not limit.
+	entriesPerLease = 5
+)
 
 // A passedTime is the part of a lease's time that its steps have counted off. It only tells a
 // leader what to propose next, so digests omit it. It may be lower on a server that has got a

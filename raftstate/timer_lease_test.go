@@ -49,6 +49,17 @@ func TestStepsOfALease(t *testing.T) {
 	same(t, strings.Contains(f.snapshot(), "Passed"), false)
 }
 
+// Steps that raised the leader's quota would crowd the other calls out when many holders fall silent.
+// New leases must raise it, or their ends could fall behind for ever.
+func TestOnlyNewLeasesRaiseTheQuota(t *testing.T) {
+	f := emptyFSM(boardMachine)
+	f.call(hold{Name: "a", For: time.Minute})
+	same(t, f.schedule.takeNumSet()[leaseQueue], entriesPerLease)
+	f.applyNext(boardMachine.encodeStepEntry("lease:a", f.timers.tree.Get("lease:a")))
+	f.call(hold{Name: "a", For: time.Minute})
+	same(t, f.schedule.takeNumSet()[leaseQueue], 0)
+}
+
 // The bytes of a step must stay those that release 19 ignores.
 func TestFormatOfAStep(t *testing.T) {
 	step := boardMachine.encodeStepEntry("lease:a", &timer{Set: 7, Delay: time.Minute})

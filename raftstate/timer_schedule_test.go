@@ -112,3 +112,14 @@ func TestArrivalsTellNewEntriesFromOldOnes(t *testing.T) {
 	r.recordAppend([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
 	same(t, len(r.ranges), 1)
 }
+
+// A restarted follower waits for an inherited timer anew, but its leader does not.
+func TestHalfwayOfAnInheritedTimer(t *testing.T) {
+	rafttest.Synctest(t, func(t *testing.T) {
+		s, set := newSchedule(), time.Now().Add(-20*time.Second)
+		changes := []timerChange{{userTimerPrefix, newTimer(1, set, time.Minute, nil)}}
+		s.applyChanges(1, changes)
+		halfway, _ := s.firstHalfway(changes)
+		same(t, halfway.Sub(set), 30*time.Second)
+	})
+}
