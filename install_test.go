@@ -280,9 +280,6 @@ func TestSnapshotOvertakenByInstall(t *testing.T) {
 	n1.step(timeoutEvent{})
 	s.run(nil)
 	n3.snapshot()
-	for n3.task == nil { // The node surveys its store first.
-		s.tick()
-	}
 	task := n3.task // The test holds back the FSM's snapshot task.
 	n3.task = nil
 	answer := n3.raft.fsm.do(task)

@@ -62,6 +62,8 @@ func (s *tapedBolt) SetAll(values []raft.StableValue) error {
 	return s.wrote(s.BoltStore.SetAll(values))
 }
 
+func (s *tapedBolt) SetsAllOf() raft.StableStore { return s }
+
 // openBolt opens a bolt store without fsync, because the tests compute the effects of a crash
 // instead of causing one.
 func openBolt(path string) (*raftboltdb.BoltStore, error) {

@@ -158,6 +158,8 @@ func (s batchStore) SetAll(values []raft.StableValue) error {
 	return nil
 }
 
+func (s batchStore) SetsAllOf() raft.StableStore { return s }
+
 type snapshotStore struct {
 	raft.SnapshotStore
 	*watch

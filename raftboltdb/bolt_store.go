@@ -240,7 +240,7 @@ func (s *BoltStore) SetAll(values []raft.StableValue) error {
 }
 
 // SetsAllOf returns the store itself, which lets a node write several values at once with SetAll;
-// see [raft.OwnBatchStableStore].
+// see [raft.BatchStableStore].
 func (s *BoltStore) SetsAllOf() raft.StableStore { return s }
 
 // Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and

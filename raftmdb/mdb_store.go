@@ -278,7 +278,7 @@ func (s *MDBStore) SetAll(values []raft.StableValue) error {
 }
 
 // SetsAllOf returns the store itself, which lets a node write several values at once with SetAll;
-// see [raft.OwnBatchStableStore].
+// see [raft.BatchStableStore].
 func (s *MDBStore) SetsAllOf() raft.StableStore { return s }
 
 func (s *MDBStore) set(tx txn, key, val []byte) error {

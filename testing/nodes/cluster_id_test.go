@@ -27,8 +27,7 @@ func (d withoutClusterKey) Get(key []byte) ([]byte, error) {
 	return d.disk.Get(key)
 }
 
-// SetsAllOf tells the node that it may still call the wrapped disk's SetAll, although this wrapper
-// overrides Get.
+// SetsAllOf tells the node that it may still call the wrapped disk's SetAll.
 func (d withoutClusterKey) SetsAllOf() raft.StableStore { return d }
 
 // restartAs restarts servers, as an older version if isOld is set and otherwise as this

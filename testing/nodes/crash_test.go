@@ -240,6 +240,8 @@ func (s watchedLog) SetAll(values []raft.StableValue) error {
 	return s.BoltStore.SetAll(values)
 }
 
+func (s watchedLog) SetsAllOf() raft.StableStore { return s }
+
 // start bootstraps the node, if it is new, and runs it.
 func (w *watched) start(config raft.Configuration) {
 	w.t.Helper()

@@ -89,3 +89,5 @@ func (d *disk) SetAll(values []raft.StableValue) error {
 	}
 	return d.InmemCommitTrackingStore.SetAll(values)
 }
+
+func (d *disk) SetsAllOf() raft.StableStore { return d }

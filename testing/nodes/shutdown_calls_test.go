@@ -136,7 +136,6 @@ func TestShutdownWaitsForEachCallOrNamesIt(t *testing.T) {
 		{"sending a snapshot", "Read", addNonvoter, read},
 		{"closing a sent snapshot", "Close", addNonvoter, read},
 		{"a compaction", "DeleteRange", snapshot, "a write to the stores"},
-		{"the survey before a snapshot", "List", snapshot, "a snapshot being stored"},
 		{"opening a backup", "Open", backup, read},
 		{"writing a backup", "Read", backup, read},
 		{"a restore", "Create", func(_ *cluster, lead *node) {

@@ -83,14 +83,13 @@ func (s *costlyStores) options(t *testing.T, size int) options {
 	return o
 }
 
-// After a failed snapshot, a leader takes another for a peer only if the whole one stays unusable.
+// After a failed snapshot, a leader takes another for a peer only if the whole one is gone.
 func TestSnapshotForPeerAfterAFailure(t *testing.T) {
 	for name, tt := range map[string]struct {
 		stores          *costlyStores
 		refusals, taken int64
 	}{
 		"busy":                                   {&costlyStores{retain: 2}, 3, 2},
-		"damaged":                                {&costlyStores{retain: 2}, 1 << 30, 3},
 		"gone, and the failed one does not open": {&costlyStores{retain: 1, validates: true}, 0, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,52 +159,5 @@ func TestOutageOfTheStoreCausesNoRetry(t *testing.T) {
 		if time.Sleep(10 * time.Minute); s.taken.Load() != 2 {
 			t.Errorf("the server has taken %d snapshots, want 2", s.taken.Load())
 		}
-	})
-}
-
-// countedOpens counts the calls of Open.
-type countedOpens struct {
-	raft.SnapshotStore
-	count *atomic.Int64
-}
-
-func (s countedOpens) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	s.count.Add(1)
-	return s.SnapshotStore.Open(id)
-}
-
-// gatedSets lets Set wait for the disk's gate.
-type gatedSets struct{ *disk }
-
-func (s gatedSets) Set(key, value []byte) error {
-	s.gate.Pass(nil)
-	return s.disk.Set(key, value)
-}
-
-// The node opens no snapshot before it has recorded a failed one. A crash in Open would otherwise
-// let the failed snapshot pass for whole.
-func TestFailureIsRecordedBeforeTheStoreIsSearched(t *testing.T) {
-	var opens atomic.Int64
-	o := (&costlyStores{retain: 2, failing: []int64{2}}).options(t, 1)
-	prepare := o.prepare
-	o.prepare = func(n *node) {
-		prepare(n)
-		n.snaps = countedOpens{n.snaps, &opens}
-		n.stable = func(raft.StableStore) raft.StableStore { return gatedSets{n.disk} }
-	}
-	bubble(t, o, func(t *testing.T, c *cluster) {
-		l := c.leader()
-		l.fill(20)
-		c.must(l.Snapshot())
-		l.fill(5)
-		l.disk.gate.Hold()
-		failed := l.Snapshot()
-		time.Sleep(100 * time.Millisecond)
-		if opens.Load() > 0 {
-			t.Error("the node has opened a snapshot, although the disk has not taken the record")
-		}
-		l.disk.gate.Release()
-		c.want(failed, io.ErrShortWrite)
-		c.wait("the search for a whole snapshot", func() bool { return opens.Load() > 0 })
 	})
 }

@@ -136,6 +136,36 @@ func TestFailedPersistIsNotRestored(t *testing.T) {
 	}
 }
 
+// A wrapper hides the sink, and the server is idle, so each failed snapshot ends at the same entry as
+// the whole one.
+func TestFailedTwinsOfAWrappedStoreAreNotRestored(t *testing.T) {
+	failures := map[string]func(c *cluster, n *node, h *halving) error{
+		"snapshot": func(_ *cluster, n *node, _ *halving) error {
+			defer n.stop()
+			return outcome(n.Snapshot())
+		},
+		"recovery": func(c *cluster, n *node, h *halving) error {
+			n.stop()
+			return raft.RecoverCluster(n.conf, h.wrap(&journal{history: c.history}), n.logs, n.disk, n.snaps, c.net.Join(n.addr), c.configuration())
+		},
+	}
+	for name, fail := range failures {
+		t.Run(name, func(t *testing.T) {
+			withHalving(t, snapshotStores["custom"], func(c *cluster, n *node, h *halving) {
+				for range 2 {
+					h.end.Store(nil)
+					c.must(n.Snapshot())
+					if h.endWith(failPersist); fail(c, n, h) == nil {
+						t.Fatal("Persist has succeeded")
+					}
+					n.start()
+					c.expectCount(n, 20)
+				}
+			})
+		})
+	}
+}
+
 // A panic would end the test's process. Goexit unwinds Persist in the same way.
 func TestPersistThatNeverReturnsIsRecorded(t *testing.T) {
 	withHalving(t, snapshotStores["custom"], func(c *cluster, n *node, h *halving) {

@@ -7,11 +7,11 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
@@ -285,7 +285,7 @@ type stableProbe struct {
 func (s *stableProbe) batch() raft.BatchStableStore {
 	batches, ok := setsAll(s.store)
 	if !ok {
-		s.skipf("the store is not a BatchStableStore")
+		s.skipf("the store is not a BatchStableStore whose SetsAllOf returns the store itself")
 	}
 	return batches
 }
@@ -293,7 +293,7 @@ func (s *stableProbe) batch() raft.BatchStableStore {
 // setsAll returns store as a BatchStableStore, and whether a server would use its SetAll.
 func setsAll(store raft.StableStore) (raft.BatchStableStore, bool) {
 	b, ok := store.(raft.BatchStableStore)
-	return b, ok && stablekeys.CanSetAll(store)
+	return b, ok && reflect.ValueOf(store).Comparable() && b.SetsAllOf() == store
 }
 
 func (s *stableProbe) set(key string, value []byte) {

@@ -55,6 +55,8 @@ type faultyBatch struct {
 
 func (f *faultyBatch) SetAll(values []raft.StableValue) error { return f.setAll(f.InmemStore, values) }
 
+func (f *faultyBatch) SetsAllOf() raft.StableStore { return f }
+
 // sharedBytes is a faulty stable store that keeps and returns the caller's slices without
 // copying them.
 type sharedBytes struct {

@@ -262,6 +262,8 @@ func (s *spy) SetAll(v []raft.StableValue) error {
 	return s.InmemCommitTrackingStore.SetAll(v)
 }
 
+func (s *spy) SetsAllOf() raft.StableStore { return s }
+
 func (s *spy) List() ([]*raft.SnapshotMeta, error) {
 	s.calls.Add(1)
 	return s.snaps.List()

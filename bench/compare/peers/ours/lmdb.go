@@ -39,3 +39,6 @@ func (s *lmdbStore) SetAll(values []raft.StableValue) error {
 	s.CountSet()
 	return s.MDBStore.SetAll(values)
 }
+
+// SetsAllOf implements [raft.BatchStableStore].
+func (s *lmdbStore) SetsAllOf() raft.StableStore { return s }

@@ -38,6 +38,9 @@ func (s *boltStore) SetAll(values []raft.StableValue) error {
 	return s.BoltStore.SetAll(values)
 }
 
+// SetsAllOf implements [raft.BatchStableStore].
+func (s *boltStore) SetsAllOf() raft.StableStore { return s }
+
 // A walStore counts one flush for each call that writes. That count would be too high for deleting
 // a prefix of the log, which needs no flush, but no workload deletes a prefix.
 type walStore struct {
@@ -69,3 +72,6 @@ func (s *walStore) SetAll(values []raft.StableValue) error {
 	s.CountSet()
 	return s.Store.SetAll(values)
 }
+
+// SetsAllOf implements [raft.BatchStableStore].
+func (s *walStore) SetsAllOf() raft.StableStore { return s }
