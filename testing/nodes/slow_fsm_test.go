@@ -48,36 +48,44 @@ func (c *cluster) failOverTo(lead, heir *node) {
 	c.claimant(heir)
 }
 
+// electLaggard stops the leader, and lets a follower succeed it whose FSM is ten minutes behind.
+func (c *cluster) electLaggard(slow func(*node, time.Duration)) (laggard, healthy *node) {
+	lead, followers := c.split()
+	slow(followers[0], time.Second)
+	lead.fill(600)
+	time.Sleep(10 * time.Second)
+	c.failOverTo(lead, followers[0])
+	return followers[0], followers[1]
+}
+
 // plainTransport hides the optional interfaces of a transport, as a service's wrapper may.
 type plainTransport struct{ raft.Transport }
 
 func TestNewLeaderWithABacklogHandsOver(t *testing.T) {
-	for name, tt := range map[string]struct {
-		prepare func(*node)
-		within  time.Duration
-	}{
-		"the other voter reports on its FSM": {func(*node) {}, 5 * time.Second},
-		"the transport has no optional interfaces": {func(n *node) {
-			n.wire = func(trans raft.Transport) raft.Transport { return plainTransport{trans} }
-		}, 65 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withSlowFSMs(t, tt.prepare, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
-				lead, followers := c.split()
-				laggard, healthy := followers[0], followers[1]
-				slow(laggard, time.Second)
-				lead.fill(600)
-				time.Sleep(10 * time.Second)
-				c.failOverTo(lead, laggard)
-				early := laggard.Apply([]byte("early"), 0)
-				if time.Sleep(tt.within); healthy.State() != raft.Leader {
-					t.Fatalf("after %v, the laggard is %v", tt.within, laggard.State())
-				}
-				healthy.apply("a")
-				c.want(early, raft.ErrLeadershipLost) // within a minute
-			})
-		})
-	}
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		laggard, healthy := c.electLaggard(slow)
+		early := laggard.Apply([]byte("early"), 0)
+		if time.Sleep(5 * time.Second); healthy.State() != raft.Leader {
+			t.Fatalf("the laggard is %v", laggard.State())
+		}
+		healthy.apply("a")
+		c.want(early, raft.ErrLeadershipLost) // within a minute
+	})
+}
+
+// Over such a transport no voter reports on its FSM, so only an operator can know a better one.
+func TestLeaderWithABacklogStaysBesideAVoterOfUnknownFitness(t *testing.T) {
+	withSlowFSMs(t, func(n *node) {
+		n.wire = func(trans raft.Transport) raft.Transport { return plainTransport{trans} }
+	}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		laggard, healthy := c.electLaggard(slow)
+		term := laggard.CurrentTerm()
+		if time.Sleep(3 * time.Minute); laggard.State() != raft.Leader || laggard.CurrentTerm() != term {
+			t.Fatalf("the laggard of term %d is %v in term %d", term, laggard.State(), laggard.CurrentTerm())
+		}
+		c.must(laggard.LeadershipTransferToServer(healthy.id, healthy.addr))
+		c.leaderOf(healthy).apply("a")
+	})
 }
 
 // A call on a new leader whose backlog is brief waits for its result, also after the transfer.
