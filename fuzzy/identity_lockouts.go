@@ -13,8 +13,8 @@ import (
 // because their cluster IDs differ. A lock-out is tolerated only after the following sequence of
 // events. While the cluster runs a version without cluster IDs, the servers that store the ID
 // become a minority. Then all of those servers stop answering or are removed. A new leader then
-// cannot learn the ID, and generates a new one. Or it finds two IDs, and chooses the one that a removed
-// server does not have.
+// cannot learn the ID, and generates a new one. Or it finds two IDs, and chooses the one that a
+// removed server does not have. It may add that server again before any request shows its choice.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -35,6 +35,9 @@ type lockOuts struct {
 	heard  map[contact]time.Time    // when each follower last acknowledged each leader
 	seen   map[clusterid.ID]bool    // the cluster IDs that requests have carried
 
+	// inherited holds the members with which the leader of each term began.
+	inherited map[uint64][]raft.Member
+
 	// abandoned holds the replaced cluster IDs; a server that still has such an ID may be refused.
 	abandoned map[clusterid.ID]bool
 
@@ -54,7 +57,7 @@ type contact struct {
 func newLockOuts(h *history) *lockOuts {
 	return &lockOuts{
 		history: h, drives: map[raft.ServerID]*drive{}, heard: map[contact]time.Time{},
-		seen: map[clusterid.ID]bool{}, abandoned: map[clusterid.ID]bool{},
+		seen: map[clusterid.ID]bool{}, inherited: map[uint64][]raft.Member{}, abandoned: map[clusterid.ID]bool{},
 	}
 }
 
@@ -67,8 +70,8 @@ func (l *lockOuts) admits(c *call) bool {
 	l.drives[c.from.id], l.drives[c.to.id] = c.from.drive, c.to.drive
 	l.wasMixed = l.wasMixed || c.from.version != version{} || c.to.version != version{}
 	id := tagIn(c.request).ID()
-	if _, isLeaders := c.request.(*raft.AppendEntriesRequest); isLeaders && l.wasMixed && l.seen[id] {
-		l.abandonIDsOfRemoved(id, c.from)
+	if req, isLeaders := c.request.(*raft.AppendEntriesRequest); isLeaders {
+		l.abandonIDsOfRemoved(id, c.from, req.Term)
 	}
 	if id == 0 || l.seen[id] {
 		return true
@@ -85,15 +88,24 @@ func (l *lockOuts) admits(c *call) bool {
 }
 
 // abandonIDsOfRemoved marks the IDs as abandoned that differ from the leader's, and bind only servers
-// outside its configuration.
-func (l *lockOuts) abandonIDsOfRemoved(chosen clusterid.ID, leader *transport) {
+// that have been outside its configuration: now, or at the first request of its term.
+func (l *lockOuts) abandonIDsOfRemoved(chosen clusterid.ID, leader *transport, term uint64) {
 	r := leader.owner.Load()
+	if r == nil {
+		return
+	}
+	if l.inherited[term] == nil {
+		l.inherited[term] = r.Status().Members
+	}
+	if !l.wasMixed || !l.seen[chosen] {
+		return
+	}
 	for id := range l.seen {
-		if r == nil || id == chosen || l.abandoned[id] || !l.stillBinds(id) {
+		if id == chosen || l.abandoned[id] || !l.stillBinds(id) {
 			continue
 		}
 		isBound := func(m raft.Member) bool { return l.drives[m.ID] != nil && l.drives[m.ID].record().Tag.Bound() == id }
-		if !slices.ContainsFunc(r.Status().Members, isBound) {
+		if !slices.ContainsFunc(r.Status().Members, isBound) || !slices.ContainsFunc(l.inherited[term], isBound) {
 			l.abandoned[id] = true
 			l.note(abandonedID, raft.ClusterID(id))
 		}
