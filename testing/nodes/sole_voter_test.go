@@ -263,17 +263,28 @@ func (c *cluster) startAllBut(one *node) *node {
 	return c.leaderOf(down...)
 }
 
-func TestUnmarkedSoleVoterIsHealedUnlessItHasTakenAWrite(t *testing.T) {
+func TestUnmarkedSoleVoterIsHealed(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		n := c.leaveUnmarked(false)
+		n.start()
+		n.expectNeverAlone()
+		c.startAllBut(n).apply("b")
+		c.heal()
+		c.expect("a", "b")
+		c.expectVoters(c.nodes...)
+	})
+}
+
+// Nothing tells such a server from a real sole voter. The others must lose nothing by it.
+func TestUnmarkedSoleVoterThatHasElectedItselfRejoinsOnANewDisk(t *testing.T) {
 	// The others lead an earlier term than the server's last, the same, or a later one.
-	for ownTerms := range 3 {
+	for ownTerms := range 2 {
 		for _, isLater := range []bool{false, true} {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-				n := c.leaveUnmarked(ownTerms > 0)
-				if n.start(); ownTerms == 0 {
-					n.expectNeverAlone()
-				}
+				n := c.leaveUnmarked(true)
+				n.start()
 				c.isolate(n)
-				for range ownTerms {
+				for range ownTerms + 1 {
 					n.restart()
 					c.must(c.leaderOf(n).Barrier(0))
 				}
@@ -282,31 +293,14 @@ func TestUnmarkedSoleVoterIsHealedUnlessItHasTakenAWrite(t *testing.T) {
 				}
 				c.leaderOf(c.others(n)...).apply("b")
 				c.heal()
-				c.expect("a", "b")
+				time.Sleep(10 * time.Second)
+				c.leaderOf(c.others(n)...).apply("c")
+				n.renew()
+				c.expect("a", "b", "c")
 				c.expectVoters(c.nodes...)
 			})
 		}
 	}
-	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		n := c.leaveUnmarked(true)
-		n.start()
-		n.expectLeadsAtOnce()
-		n.stop()
-		c.history.forget()
-		late := c.nodes[(slices.Index(c.nodes, n)+1)%len(c.nodes)].conf // a split vote would give the others a later term than the server's
-		late.HeartbeatTimeout, late.ElectionTimeout = 3*late.HeartbeatTimeout, 3*late.ElectionTimeout
-		lead := c.startAllBut(n)
-		lead.apply("b", "c")
-		lead.restart()
-		c.leader().apply("d")
-		c.converge()
-		c.history.forget()
-		n.start()
-		time.Sleep(10 * time.Second)
-		if slices.Contains(n.fsm.list(), "d") {
-			t.Errorf("%s has joined with another write in the same term: %q", n.id, n.fsm.list())
-		}
-	})
 }
 
 // The second voter takes no entries until it is admitted, so its admission must precede the
