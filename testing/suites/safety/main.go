@@ -22,9 +22,7 @@
 // One run that breaks a promise of words/score.go is a finding. So is a cost, such as an outage,
 // that clearly exceeds another library's in all rounds. Fix the library, and add the shortened
 // history to known.txt. If the difference is on purpose, give the reason in purpose.go; a broken
-// promise that stays goes into known_faults.go. Keep each pattern narrow. One cost has no excuse:
-// "3 plainnet brief slowfsm:A:660 kill:L" has more duplicates than with hashicorp/raft, because a
-// leader can't tell that all FSMs are as far behind as its own.
+// promise that stays goes into known_faults.go. Keep each pattern narrow.
 //
 // The search has these limits:
 //
