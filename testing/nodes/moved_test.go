@@ -3,6 +3,7 @@ package nodes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/stablekeys"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -42,8 +44,11 @@ func (n *node) knows(servers ...*node) bool {
 	return known == len(servers)
 }
 
-// Servers come back at new addresses. Once there is a leader, it finds them within two election
-// timeouts, and writes their new addresses to the configuration. No operator is needed.
+// votesAt reports whether a node's configuration has a server as a voter at its current address.
+func (n *node) votesAt(server *node) bool { return n.knows(server) && n.suffrage(server.id) == "Voter" }
+
+// Servers come back at new addresses, while the others are a majority. They have their votes there
+// within a few seconds, without an operator.
 func TestNodeMoves(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -56,9 +61,8 @@ func TestNodeMoves(t *testing.T) {
 			return f[:1]
 		}},
 		{"the leader", 3, func(lead *node, _ []*node) []*node { return []*node{lead} }},
-		{"two of three", 3, func(_ *node, f []*node) []*node { return f }},
-		{"two of three, the leader too", 3, func(lead *node, f []*node) []*node { return []*node{lead, f[0]} }},
-		{"four of five, the leader too", 5, func(lead *node, f []*node) []*node { return append([]*node{lead}, f[:3]...) }},
+		{"two of five", 5, func(_ *node, f []*node) []*node { return f[:2] }},
+		{"two of five, the leader too", 5, func(lead *node, f []*node) []*node { return []*node{lead, f[0]} }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bubble(t, options{size: tt.size, latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -67,23 +71,115 @@ func TestNodeMoves(t *testing.T) {
 				c.converge()
 				moved := tt.who(lead, followers)
 				move(moved...)
+				c.leader()
 				start := time.Now()
-				var since time.Time // when the present leader was elected
-				term := uint64(0)
-				c.wait("all to be found", func() bool {
-					return slices.ContainsFunc(c.nodes, func(n *node) bool {
-						if n.State() == raft.Leader && n.CurrentTerm() > term {
-							term, since = n.CurrentTerm(), time.Now()
-						}
-						return n.State() == raft.Leader && n.knows(moved...)
-					})
-				})
-				t.Logf("after %v, and %v of the leader", time.Since(start), time.Since(since))
-				if took := time.Since(since); took > 2*lead.conf.ElectionTimeout {
-					t.Errorf("the leader took %v to find the moved servers", took)
+				for _, n := range moved {
+					c.wait("the vote at the new address", func() bool { return n.votesAt(n) })
+				}
+				if took := time.Since(start); took > 6*lead.conf.ElectionTimeout {
+					t.Errorf("the leader took %v to record the moves", took)
 				}
 				c.leader().apply("b")
 				c.converge()
+			})
+		})
+	}
+}
+
+func TestMovedNonvoterStaysOne(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.must(lead.DemoteVoter(followers[0].id, 0, 0))
+		c.converge()
+		move(followers[0])
+		lead.apply("a")
+		c.expect("a")
+		if time.Sleep(time.Minute); !lead.knows(followers[0]) || lead.suffrage(followers[0].id) != "Nonvoter" {
+			t.Errorf("the members are %v", lead.Status().Members)
+		}
+	})
+}
+
+// The only voter is elected at its new address, and records that once a member has looked for it.
+func TestMovedSoleVoterRecordsItself(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		lead, replica := c.leader(), c.add()
+		replica.start()
+		c.must(lead.AddNonvoter(replica.id, replica.addr, 0, 0))
+		c.converge()
+		move(lead)
+		c.wait("the record", func() bool { return replica.votesAt(lead) })
+	})
+}
+
+// Nobody reaches the only server with a configuration, which has no cluster ID yet either.
+func TestServerBehindNATIsElectedByEmptyServers(t *testing.T) {
+	for _, hasData := range []bool{false, true} {
+		bubble(t, options{isEmpty: true}, func(t *testing.T, c *cluster) {
+			first, second, third := c.add(), c.add(), c.add()
+			first.conf.ClusterIDDisabled = true
+			first.wire = func(trans raft.Transport) raft.Transport { return named{trans.(endpoint), "inside"} }
+			if hasData {
+				first.bootstrap(members(first))
+				first.start()
+				c.leader().apply("a")
+				first.stop()
+				first.force(first, second, third)
+			} else {
+				first.bootstrap(members(first, second, third))
+			}
+			first.start()
+			second.start()
+			third.start()
+			c.leaderOf(first).apply("b")
+		})
+	}
+}
+
+// All servers move at once, so none reaches another. Each says why it waits. A recovery of the one
+// with the newest log keeps every write, and so does a return to the listed addresses.
+func TestWholeClusterMoves(t *testing.T) {
+	for name, wayOut := range map[string]func(*cluster, *node){
+		"the listed addresses": func(c *cluster, _ *node) {
+			for _, n := range c.nodes[:2] {
+				n.stop()
+				n.addr = n.addr[:len(n.addr)-len("-moved")]
+				n.start()
+			}
+		},
+		"a recovery": func(c *cluster, newest *node) {
+			c.stopAll()
+			newest.recoverWith(false, members(newest))
+			newest.start()
+			for _, n := range c.nodes {
+				if n != newest {
+					n.wipe()
+					n.joinCluster(c.nodes...)
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log warnings
+			config := func(conf *raft.Config) { conf.Logger = hclog.New(&hclog.LoggerOptions{Output: &log}) }
+			bubble(t, options{config: config}, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				c.converge()
+				followers[0].stop()
+				lead.apply("a", "b")
+				followers[0].start()
+				move(c.nodes...)
+				time.Sleep(10 * time.Second)
+				lines := strings.Join(log.take(), "")
+				for _, n := range c.nodes {
+					why := fmt.Sprintf("%s runs at %s, but is listed at %s", n.id, n.addr, strings.TrimSuffix(string(n.addr), "-moved"))
+					if problems := fmt.Sprint(n.Status().Problems); !strings.Contains(problems, why) || !strings.Contains(lines, why) {
+						t.Errorf("%q is not in both the problems %s and the log:\n%s", why, problems, lines)
+					}
+				}
+				wayOut(c, lead)
+				c.leader().apply("c")
+				c.expect("a", "b", "c")
 			})
 		})
 	}
@@ -129,12 +225,14 @@ func TestNodeBehindNAT(t *testing.T) {
 	})
 }
 
-// copy returns a stopped server at a new address, with n's ID and a copy of its log.
+// copy returns a stopped server at a new address, with n's ID and a copy of its log and cluster ID.
 func (n *node) copy() *node {
 	n.c.t.Helper()
 	second := n.c.add()
 	second.id, second.conf.LocalID = n.id, n.id
 	err := second.disk.SetUint64([]byte("CurrentTerm"), n.CurrentTerm())
+	cluster, _ := n.disk.Get(stablekeys.Cluster)
+	err = errors.Join(err, second.disk.Set(stablekeys.Cluster, cluster))
 	for i := uint64(1); i <= n.LastIndex(); i++ {
 		var e raft.Log
 		err = errors.Join(err, n.disk.GetLog(i, &e), second.disk.StoreLog(&e))
@@ -160,7 +258,7 @@ func TestNodeDuplicateServerID(t *testing.T) {
 		second := followers[0].copy()
 		second.start()
 		c.wait("the leader to complain", func() bool {
-			return slices.ContainsFunc(log.take(), func(line string) bool { return strings.Contains(line, "two servers have the same ID") })
+			return slices.ContainsFunc(log.take(), func(line string) bool { return strings.Contains(line, "the member still answers there") })
 		})
 		if after := lead.GetConfiguration(); after.Index() != before.Index() {
 			t.Errorf("the configuration was changed: %v", after.Configuration())
@@ -244,15 +342,11 @@ func TestMovesOverTCP(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Moves two servers at a time; trying every pair ensures that the leader moves too.
-	for i, s := range servers {
-		next := servers[(i+1)%3]
+	// Each server moves in turn, so the leader does too.
+	for _, s := range servers {
 		stop(s)
-		stop(next)
 		listen(s)
-		listen(next)
 		start(s)
-		start(next)
 		write()
 		for deadline := time.Now().Add(time.Minute); !areKnown(servers); time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -74,11 +73,11 @@ func (n *node) refusal() string {
 	return ""
 }
 
-// awaitRefusal waits until n reports that the other server has missed a configuration.
+// awaitRefusal waits until n reports that the other server may have been replaced.
 func (n *node) awaitRefusal(of *node) {
 	n.c.t.Helper()
 	n.c.wait(fmt.Sprintf("%s to refuse the server at %s", n.id, of.addr), func() bool {
-		return strings.Contains(n.refusal(), fmt.Sprintf("the server at %s claims", of.addr)) && strings.Contains(n.refusal(), "has missed")
+		return strings.Contains(n.refusal(), fmt.Sprintf("the server at %s claims", of.addr)) && strings.Contains(n.refusal(), "replaced")
 	})
 }
 
@@ -95,11 +94,11 @@ func TestReplacedMachineStaysOut(t *testing.T) {
 			c.must(c.leader().AddVoter(next.id, next.addr, 0, 0))
 			return next
 		},
-		"it has stored its removal, and the successor has no vote": func(c *cluster, old *node) *node {
+		"it has stored its removal": func(c *cluster, old *node) *node {
 			c.must(old.RemoveServer(old.id, 0, 0))
 			old.stop()
 			next := old.successor()
-			c.must(c.leader().AddNonvoter(next.id, next.addr, 0, 0))
+			c.must(c.leader().AddVoter(next.id, next.addr, 0, 0))
 			return next
 		},
 		"its log ends with an uncommitted configuration at a higher index": func(c *cluster, old *node) *node {
@@ -161,46 +160,57 @@ func TestReplacedMachineStaysOut(t *testing.T) {
 	}
 }
 
-// A follower that has not heard of the replacement takes the old machine for the member. It must
-// not count on that machine once it knows better, although the configured address is the same.
-func TestFollowerForgetsAReplacedMachine(t *testing.T) {
-	for _, by := range []string{"entries", "a snapshot"} {
-		t.Run(by, func(t *testing.T) {
-			opts := shortLogs
-			opts.size = 5
-			bubble(t, opts, func(t *testing.T, c *cluster) {
-				lead, followers := c.split()
-				lead.apply("a")
-				c.converge()
-				old, late, address := followers[0], followers[1], followers[0].addr
-				c.net.Partition([]raft.ServerAddress{late.addr, address + "-moved"}, []raft.ServerAddress{lead.addr, followers[2].addr, followers[3].addr})
-				isAsked := make(chan struct{}, 1)
-				c.net.Intercept(func(m rafttest.Message) error {
-					if _, ok := m.Request.(*raft.RequestPreVoteRequest); ok && m.To == address+"-moved" && len(isAsked) == 0 {
-						isAsked <- struct{}{}
-					}
-					return nil
-				})
-				move(old)
-				c.wait("the follower to find the old machine", func() bool { return len(isAsked) > 0 })
-				old.stop()
-				c.must(lead.RemoveServer(old.id, 0, 0))
-				c.must(lead.AddVoter(old.id, address, 0, 0))
-				if lead.apply("b"); by == "a snapshot" {
-					c.must(lead.Snapshot())
-				}
-				c.heal()
-				c.converge()
-				<-isAsked
-				lead.stop()
-				followers[2].stop()
-				c.wait("a campaign", func() bool { return late.State() == raft.Candidate })
-				if time.Sleep(late.conf.ElectionTimeout); len(isAsked) > 0 {
-					t.Error("the follower asks the old machine for its vote")
-				}
-			})
+// A follower that has not heard of the replacement passes the old machine's announcement on. The
+// leader asks that machine itself.
+func TestLeaderTrustsNoFollowerOnAMove(t *testing.T) {
+	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		old, late := followers[0], followers[1]
+		old.stop()
+		moved := old.addr + "-moved"
+		c.net.Intercept(func(m rafttest.Message) error {
+			r, isAppend := m.Request.(*raft.AppendEntriesRequest)
+			if isAppend && m.To == late.addr && len(r.Entries) > 0 || m.From == moved && m.To != late.addr {
+				return errors.New("not now")
+			}
+			return nil
 		})
-	}
+		c.must(lead.RemoveServer(old.id, 0, 0))
+		next := old.successor()
+		c.must(lead.AddVoter(next.id, next.addr, 0, 0))
+		next.stop()
+		old.addr = moved
+		old.start()
+		if lead.awaitRefusal(old); !lead.votesAt(next) {
+			t.Errorf("the members are %v", lead.Status().Members)
+		}
+	})
+}
+
+// A new disk takes over a member's ID and address, and the old machine boots elsewhere. The network
+// then splits, so that each side has one other voter and one of the two machines.
+func TestOldMachineMakesNoSecondMajority(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		old, other := followers[0], followers[1]
+		old.stop()
+		next := c.add()
+		next.id, next.conf.LocalID, next.addr = old.id, old.id, old.addr
+		next.start()
+		lead.apply("b")
+		c.converge()
+		old.addr += "-moved"
+		c.net.Partition([]raft.ServerAddress{lead.addr, next.addr}, []raft.ServerAddress{other.addr, old.addr})
+		old.start()
+		lead.apply("c")
+		if time.Sleep(time.Minute); other.State() == raft.Leader || old.State() == raft.Leader {
+			t.Error("both sides have a leader")
+		}
+	})
 }
 
 // Without pre-votes the old machine raises its term, and asks for votes under the leader's ID.
@@ -335,11 +345,6 @@ func TestMoverThatIsBehindIsFound(t *testing.T) {
 			}
 			c.net.Intercept(nil)
 		},
-		"it was recovered with its new address": func(c *cluster, _, mover *node) {
-			c.compactAll()
-			mover.stop()
-			mover.force(append(c.running(), &node{id: mover.id, addr: mover.addr + "-moved"})...)
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			opts := options{latency: time.Millisecond, config: func(conf *raft.Config) { conf.TrailingLogs = 1 }}
@@ -355,54 +360,7 @@ func TestMoverThatIsBehindIsFound(t *testing.T) {
 	}
 }
 
-// One voter that keeps its address is enough, even if it has not caught up since its own move.
-func TestOthersMoveWhileAMoverCatchesUp(t *testing.T) {
-	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, followers := c.split()
-		lead.apply("a")
-		c.converge()
-		slow := followers[0]
-		slow.stop()
-		lead.apply("b")
-		slow.disk.fail(syscall.ENOSPC)
-		move(slow)
-		c.split()
-		time.Sleep(lead.conf.ElectionTimeout)
-		move(lead, followers[1])
-		slow.disk.fail(nil)
-		c.leader().apply("c")
-		c.expect("a", "b", "c")
-	})
-}
-
-// Servers that have swapped addresses can't announce themselves to each other, so they must remember
-// where they have found each other.
-func TestLocationOutlastsAChangeOfOtherMembers(t *testing.T) {
-	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, followers := c.split()
-		lead.apply("a")
-		c.converge()
-		one, other := followers[0], followers[1]
-		one.stop()
-		other.stop()
-		one.addr, other.addr = other.addr, one.addr
-		one.start()
-		other.start()
-		for _, next := range []*node{one, other, lead} {
-			c.wait("the transfer", func() bool {
-				now, _ := c.split()
-				return now == next || outcome(now.LeadershipTransferToServer(next.id, next.addr)) == nil
-			})
-		}
-		c.must(lead.AddNonvoter("x", "addr-x", 0, 0))
-		c.converge()
-		lead.stop()
-		c.leader().apply("b")
-	})
-}
-
-// A directory is copied to move a server. Once the copy has stored the record of that move, the
-// leader no longer excuses the original for having missed it.
+// A directory is copied to move a server. Once the copy has its vote, the original stays out.
 func TestOriginalOfAMovedServerStaysOut(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -412,64 +370,13 @@ func TestOriginalOfAMovedServerStaysOut(t *testing.T) {
 		original.stop()
 		copied := original.copy()
 		copied.start()
-		c.wait("the record of the move", func() bool { return copied.knows(copied) })
+		c.wait("the record of the move", func() bool { return copied.votesAt(copied) })
 		lead.apply("b")
 		c.converge()
 		copied.stop()
 		original.start()
 		lead.awaitRefusal(original)
 	})
-}
-
-// A server crashes before it has stored the record of its move, and returns at a third address. The
-// leader has lost its quorum meanwhile, and was elected again.
-func TestLeaderThatSucceedsItselfRemembersAMove(t *testing.T) {
-	for name, tt := range map[string]struct {
-		interrupt func(c *cluster, lead, other *node)
-		isFound   bool
-	}{
-		"a lost quorum": {func(c *cluster, lead, other *node) {
-			lead.loseQuorum(other)
-			other.start()
-		}, true},
-		"a restart": {func(c *cluster, lead, other *node) {
-			lead.loseQuorum(other)
-			lead.restart()
-			other.start()
-		}, false},
-		"another leader": {func(c *cluster, lead, other *node) {
-			c.must(lead.LeadershipTransferToServer(other.id, other.addr))
-			c.converge()
-			c.must(other.LeadershipTransferToServer(lead.id, lead.addr))
-		}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-				lead, followers := c.split()
-				mover, other := followers[0], followers[1]
-				lead.apply("a")
-				c.converge()
-				lead.visit(mover)
-				for range 2 {
-					tt.interrupt(c, lead, other)
-					c.leaderOf(lead).apply("b")
-				}
-				move(mover)
-				if tt.isFound {
-					c.expect("a", "b", "b")
-				} else {
-					lead.awaitRefusal(mover)
-				}
-			})
-		})
-	}
-}
-
-// loseQuorum stops the last follower of the leader n. n keeps the longer log, so it alone can win
-// the next election.
-func (n *node) loseQuorum(follower *node) {
-	follower.stop()
-	n.c.want(n.Barrier(0), raft.ErrLeadershipLost)
 }
 
 // A refusal is logged once a minute, but the status must not name an address that the server has
@@ -539,15 +446,18 @@ func TestRefusedMoveIsRepaired(t *testing.T) {
 				mover, judge := followers[0], followers[1]
 				lead.apply("a")
 				c.converge()
-				lead.visit(mover)
+				mover.stop()
+				mover.addr += "-moved"
+				c.must(lead.AddVoter(mover.id, mover.addr, 0, 0)) // the server starts at another address
 				lead.apply("b")
 				c.must(lead.LeadershipTransferToServer(judge.id, judge.addr))
-				if c.converge(); !tt.hasLeader {
+				c.converge()
+				configured := mover.addr
+				mover.addr += "-moved"
+				mover.start()
+				if judge.awaitRefusal(mover); !tt.hasLeader {
 					lead.stop()
 				}
-				configured := mover.addr
-				move(mover)
-				judge.awaitRefusal(mover)
 				advice := fmt.Sprintf("If %[1]s was replaced, stop the old machine at %[2]s. Only if %[1]s has moved from %[3]s to %[2]s, call AddVoter", mover.id, mover.addr, configured)
 				if lines := strings.Join(log.take(), ""); !strings.Contains(lines, advice) {
 					t.Errorf("the log lacks %q:\n%s", advice, lines)

@@ -157,12 +157,12 @@ func junkResponse(request any) any {
 // diff describes how a received message differs from the one sent, or returns "" if they agree. A
 // transport without [raft.WithForwarding] may have been written for hashicorp/raft, so it is
 // allowed to drop the fields that this library has added. Servers work without those fields. Any
-// transport may drop the added fields Cluster, Configuration, Admissions, Empty, Ahead and NotAhead.
+// transport may drop the added fields Cluster, Configuration, Empty, Ahead and NotAhead.
 func (n *transportProbe) diff(got, want any) string {
 	_, forwards := n.trans[0].(raft.WithForwarding)
 	if got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) && !reflect.ValueOf(got).IsNil() {
 		want = withoutMissing(reflect.ValueOf(got).Elem(), reflect.ValueOf(want).Elem(), func(f reflect.StructField) bool {
-			return strings.Contains(f.Tag.Get("codec"), "omitempty") && (!forwards || slices.Contains([]string{"Cluster", "Configuration", "Admissions", "Empty", "Ahead", "NotAhead"}, f.Name))
+			return strings.Contains(f.Tag.Get("codec"), "omitempty") && (!forwards || slices.Contains([]string{"Cluster", "Configuration", "Empty", "Ahead", "NotAhead"}, f.Name))
 		})
 	}
 	return diffMessage(got, want)

@@ -786,7 +786,6 @@ type InstallSnapshotRequest struct {
 	Offset             int64                  `protobuf:"varint,101,opt,name=offset,proto3" json:"offset,omitempty"`
 	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	RequiredVersion    uint64                 `protobuf:"varint,103,opt,name=required_version,json=requiredVersion,proto3" json:"required_version,omitempty"`
-	Admissions         []byte                 `protobuf:"bytes,104,opt,name=admissions,proto3" json:"admissions,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -924,13 +923,6 @@ func (x *InstallSnapshotRequest) GetRequiredVersion() uint64 {
 		return x.RequiredVersion
 	}
 	return 0
-}
-
-func (x *InstallSnapshotRequest) GetAdmissions() []byte {
-	if x != nil {
-		return x.Admissions
-	}
-	return nil
 }
 
 type InstallSnapshotResponse struct {
@@ -1562,7 +1554,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"H\n" +
 	"\x12TimeoutNowResponse\x122\n" +
 	"\n" +
-	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\x9b\x04\n" +
+	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\x81\x04\n" +
 	"\x16InstallSnapshotRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12)\n" +
@@ -1580,10 +1572,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\bdelivery\x18d \x01(\x04R\bdelivery\x12\x16\n" +
 	"\x06offset\x18e \x01(\x03R\x06offset\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
-	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\x12\x1e\n" +
-	"\n" +
-	"admissions\x18h \x01(\fR\n" +
-	"admissions\"\x95\x01\n" +
+	"\x10required_version\x18g \x01(\x04R\x0frequiredVersionJ\x04\bh\x10i\"\x95\x01\n" +
 	"\x17InstallSnapshotResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +

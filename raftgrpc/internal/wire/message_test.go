@@ -68,10 +68,10 @@ func examples() []example {
 		newExample(TimeoutNowResponse, &raft.TimeoutNowResponse{RPCHeader: h}, &pb.TimeoutNowResponse{RpcHeader: ph}),
 		newExample(InstallSnapshotRequest, &raft.InstallSnapshotRequest{
 			RPCHeader: h, SnapshotVersion: 1, Term: 2, Leader: addr, LastLogIndex: 3, LastLogTerm: 4, Peers: []byte("peers"),
-			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4, Admissions: []byte("a"),
+			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4,
 		}, &pb.InstallSnapshotRequest{
 			RpcHeader: ph, SnapshotVersion: 1, Term: 2, Leader: addr, LastLogIndex: 3, LastLogTerm: 4, Peers: []byte("peers"),
-			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4, Admissions: []byte("a"),
+			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4,
 		}),
 		newExample(SnapshotPiece, &Data{Bytes: []byte("data")}, &pb.InstallSnapshotRequest{Data: []byte("data")}),
 		newExample(InstallSnapshotResponse,
