@@ -303,6 +303,29 @@ func TestUnmarkedSoleVoterThatHasElectedItselfRejoinsOnANewDisk(t *testing.T) {
 	}
 }
 
+func TestUnmarkedSoleVoterThatHasWrittenInTheOthersTermStaysApart(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		n := c.leaveUnmarked(true)
+		n.start()
+		n.expectLeadsAtOnce()
+		n.stop()
+		c.history.forget()
+		late := c.nodes[(slices.Index(c.nodes, n)+1)%len(c.nodes)].conf // a split vote would give the others a later term than the server's
+		late.HeartbeatTimeout, late.ElectionTimeout = 3*late.HeartbeatTimeout, 3*late.ElectionTimeout
+		lead := c.startAllBut(n)
+		lead.apply("b", "c")
+		lead.restart()
+		c.leader().apply("d")
+		c.converge()
+		c.history.forget()
+		n.start()
+		time.Sleep(10 * time.Second)
+		if slices.Contains(n.fsm.list(), "d") {
+			t.Errorf("%s has joined with another write in the same term: %q", n.id, n.fsm.list())
+		}
+	})
+}
+
 // The second voter takes no entries until it is admitted, so its admission must precede the
 // promotion that is due (R24).
 func TestSoleVoterAdmitsItsSecondVoterFirst(t *testing.T) {
