@@ -139,7 +139,7 @@ func TestRecoveredClusterAddsALoneServer(t *testing.T) {
 // A former member still has a leader when the operator adds it to the recovered cluster.
 func TestRecoveredClusterAddsARunningFormerMember(t *testing.T) {
 	for _, size := range []int{1, 3} {
-		bubble(t, options{size: size}, func(t *testing.T, c *cluster) {
+		bubble(t, options{size: size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 			lead, former, survivor := c.leader(), c.nodes[:size], c.add()
 			survivor.start()
 			c.must(lead.AddNonvoter(survivor.id, survivor.addr, 0, 0))
@@ -155,9 +155,71 @@ func TestRecoveredClusterAddsARunningFormerMember(t *testing.T) {
 			c.leaderOf(former...)
 			for _, n := range former {
 				c.must(survivor.AddNonvoter(n.id, n.addr, 0, 0))
+				time.Sleep(time.Minute) // The rest of the former cluster goes on.
 			}
 			c.expect("a", "b")
 		})
+	}
+}
+
+// The leader needs the former member for its majority, and so probes it, without a cluster ID.
+func TestClusterThatWasRecoveredTwiceAddsAFormerMember(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		c.leader().apply("a")
+		c.expect("a")
+		survivor, second, last := c.nodes[0], c.nodes[1], c.nodes[2]
+		for _, added := range [][]*node{{second, last}, {second}} {
+			c.stopAll()
+			c.history.forget()
+			time.Sleep(time.Hour)
+			survivor.recoverWith(false, members(survivor))
+			survivor.start()
+			c.leaderOf(survivor).apply("b")
+			for _, n := range added {
+				n.start()
+				c.must(survivor.AddNonvoter(n.id, n.addr, 0, 0))
+				c.converge(survivor, n)
+				c.must(survivor.AddVoter(n.id, n.addr, 0, 0))
+			}
+		}
+		last.start()
+		second.stop()
+		time.Sleep(200 * time.Millisecond)
+		c.must(survivor.AddVoter(last.id, last.addr, 0, 0))
+		c.converge(survivor, last)
+	})
+}
+
+// A script recovers one host after the other, and no cluster ID is on the wire.
+func TestSurvivorsOfRecoveriesSecondsApartKeepTheirWrites(t *testing.T) {
+	for _, gap := range []time.Duration{time.Second, 5 * time.Second} {
+		for adder := range 2 {
+			bubble(t, options{size: 2, config: func(c *raft.Config) { c.ClusterIDDisabled, c.TrailingLogs = true, 0 }}, func(t *testing.T, c *cluster) {
+				c.leader().apply("a")
+				c.expect("a")
+				c.stopAll()
+				for _, n := range c.nodes {
+					time.Sleep(gap)
+					n.recoverWith(false, members(n))
+				}
+				for _, n := range c.nodes {
+					c.history.forget()
+					n.start()
+					c.leaderOf(n).apply(string(n.id))
+				}
+				c.history.forget()
+				lead, added := c.nodes[adder], c.nodes[1-adder]
+				lead.apply("x", "y", "z")
+				c.must(lead.Snapshot())
+				lead.AddNonvoter(added.id, added.addr, 0, 0)
+				time.Sleep(time.Minute)
+				for _, n := range c.nodes {
+					if got := n.fsm.list(); !slices.Contains(got, string(n.id)) || n.State() != raft.Leader {
+						t.Errorf("%s has %q, and is a %v", n.id, got, n.State())
+					}
+				}
+			})
+		}
 	}
 }
 
