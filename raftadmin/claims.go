@@ -14,10 +14,9 @@ import (
 	"github.com/hashicorp/raft/raftadmin/internal/words"
 )
 
-// This file deals with servers that claim a member's ID at another address. Only the operator knows
-// whether such a server is a replaced machine, or the member after a move that R33 refuses.
-
-const refusedMoveGuide = "docs/guides/members.md#a-move-is-refused"
+// This file deals with servers that claim a member's ID at another address, and that no leader has
+// listed there (R33). Only the operator knows whether such a server is the member, or a machine
+// that was replaced.
 
 // claimAdvice is a claim with the advice on it.
 type claimAdvice struct {
@@ -25,7 +24,8 @@ type claimAdvice struct {
 	text string
 }
 
-// refusedClaim returns the claim that a server keeps refusing, if there is one. s may be nil.
+// refusedClaim returns the claim that a server keeps refusing, if there is one. That server is the
+// leader, or any member of release 18 or 19. s may be nil.
 func refusedClaim(s *raft.Status) (phrase.Claim, bool) {
 	return phrase.ReadClaim(ownProblem(s, health.Stranger).Error)
 }
@@ -41,6 +41,15 @@ func listedAddress(s *raft.Status, id raft.ServerID) raft.ServerAddress {
 // claimOf returns the claim of the server s, by the configuration of the server witness.
 func claimOf(s, witness *raft.Status) phrase.Claim {
 	return phrase.Claim{ID: string(s.ID), Configured: string(listedAddress(witness, s.ID)), Other: string(hostcall.AddressOfServer(*s))}
+}
+
+// waitAfterMove returns why a server that is not at its listed address has no leader, in its own
+// words, or "" if it gives no reason. s may be nil.
+func waitAfterMove(s *raft.Status) string {
+	if reason := ownProblem(s, health.NoLeader).Error; reason != "" && !lists(s, s.ID, hostcall.AddressOfServer(*s)) {
+		return reason + "."
+	}
+	return ""
 }
 
 // overrules reports whether a lists b elsewhere than b does, and seems to know better. A replaced
@@ -81,16 +90,21 @@ func (v *clusterView) adviseClaims() (all []claimAdvice) {
 		add(c, v.adviseClaim)
 	}
 	for _, a := range v.answers {
-		if a.status == nil || !v.hasDuplicateID(a) {
+		if a.status == nil {
 			continue
 		}
 		c := claimOf(a.status, v.latestStatus)
 		if c.Other == c.Configured { // the advertised address names no host
 			c.Other = string(a.address)
 		}
-		if v.mayHaveJustMoved(a.status) || !v.hasLeader() && v.mayKnowBetter(a.status) {
+		switch wait := waitAfterMove(a.status); {
+		case !v.hasDuplicateID(a):
+			if wait != "" && v.member(a.status.ID) != nil {
+				add(c, func(phrase.Claim) string { return wait })
+			}
+		case v.mayHaveJustMoved(a.status) || !v.hasLeader() && v.mayKnowBetter(a.status):
 			add(c, adviseUndecidedClaim)
-		} else {
+		default:
 			add(c, v.adviseClaim)
 		}
 	}
@@ -137,7 +151,7 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 	if dial.BypassesName(c.Configured, c.Other) {
 		remedy = "let its host name lead there."
 	} else if !v.hasLeader() {
-		remedy = "see " + refusedMoveGuide + ": a change of its address needs a leader."
+		remedy = "see " + phrase.MovesGuide + ": a change of its address needs a leader."
 	} else if m.Voter || m.Staging {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
 			words.Operands(c.ID), words.Operands(c.ID, c.Other), v.operand(hostcall.AddressOfLeader(*v.latestStatus)))
@@ -150,7 +164,7 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 // adviseUndecidedClaim names no machine to stop, because either one may be the member.
 func adviseUndecidedClaim(c phrase.Claim) string {
 	return fmt.Sprintf("The servers do not agree whether %[1]s is at %[2]s or at %[3]s. If %[1]s was replaced, stop it on the older of the two machines, and keep its files. "+
-		"Only if %[1]s has moved, and this lasts, see %[4]s.", c.ID, c.Configured, c.Other, refusedMoveGuide)
+		"Only if %[1]s has moved, and this lasts, see %[4]s.", c.ID, c.Configured, c.Other, phrase.MovesGuide)
 }
 
 // adviseClaims returns the advice on each claim, from the first group that has it.

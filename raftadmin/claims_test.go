@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -88,6 +87,83 @@ func TestJudgeClaims(t *testing.T) {
 			}
 			if tt.cluster[2].status == nil && r.checkMayRestart("n1") == nil {
 				t.Errorf("n1 may be restarted:\n%s", text)
+			}
+		})
+	}
+}
+
+// A server that waits after a move is quoted once, whether or not the others have a leader.
+func TestJudgeRepeatsWhyAMoverWaits(t *testing.T) {
+	const reason = "n3 has a reason to wait"
+	for _, c := range []cluster{healthy(3).dead(3), healthy(3).dead(3).leaderless(), healthy(3).dead(3).dead(2).leaderless()} {
+		r := judge(c.withMover().change(4, func(s *raft.Status) {
+			s.Problems = []raft.Problem{{Server: s.ID, Condition: health.NoLeader.String(), Error: reason}}
+		}).withID(ours), now)
+		if advice := strings.Join(r.Advice, "\n"); strings.Count(advice, reason) != 1 || strings.Contains(advice, "disk") || strings.Contains(advice, "Ask again") {
+			t.Errorf("the advice is:\n%s", advice)
+		}
+	}
+}
+
+// move restarts a stopped host on its own disk, at the address of its capital letter.
+func (f *virtualFleet) move(id string) string {
+	moved := strings.ToUpper(id)
+	f.machines.Store(moved, f.machine(id))
+	f.start(moved)
+	return moved
+}
+
+// A rollout that gives each host a new address may go on as soon as that host is ready.
+func TestMovedHostIsReadyOnceItVotes(t *testing.T) {
+	onFleet(t, func(f *virtualFleet) {
+		groups, running := []string{"g", "h"}, []string{"a", "b", "c"}
+		f.start("abc")
+		for _, group := range groups {
+			f.found(group, "abc")
+		}
+		for i, id := range running {
+			f.stop(id)
+			running[i] = f.move(id)
+			host := f.machine(running[i]).Host
+			for began := time.Now(); checkHostReady(host) != nil; time.Sleep(time.Millisecond / 2) {
+				if time.Since(began) > 20*time.Second {
+					f.Fatalf("%s: %v", id, checkHostReady(host))
+				}
+			}
+			want := raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(running[i] + ":7000")}
+			for _, group := range groups {
+				node := host.Node(group)
+				if servers := node.GetConfiguration().Configuration().Servers; node.State() != raft.Leader && !slices.Contains(servers, want) {
+					f.Errorf("%s is ready, but %s has the members %v", id, group, servers)
+				}
+			}
+		}
+		for _, group := range groups {
+			f.write("A", group)
+		}
+	})
+}
+
+func TestMovedHostsSayWhyTheyWait(t *testing.T) {
+	for _, byURL := range []bool{false, true} {
+		onFleet(t, func(f *virtualFleet) {
+			f.byURL = byURL
+			f.start("abc")
+			f.found("g", "abc")
+			f.found("h", "abc")
+			f.stop("abc")
+			moved := f.move("a") + f.move("b") + f.move("c")
+			time.Sleep(time.Minute)
+			for _, f.opts.group = range []string{"g", ""} {
+				v, err := statusOf(f.client(moved), &f.opts, statusPatience)
+				must(f.T, err)
+				text := printed(f.T, v)
+				if strings.Count(text, "c runs at C:7000, but is listed at c:7000") != 1 || !strings.Contains(text, phrase.MovesGuide) || strings.Contains(text, "A disk may") {
+					f.Errorf("group %q:\n%s", f.opts.group, text)
+				}
+			}
+			if checkHostReady(f.machine("C").Host) == nil {
+				f.Error("a host that waits is ready")
 			}
 		})
 	}
@@ -222,55 +298,29 @@ func TestAdviceRepairsRefusedMoveOfHost(t *testing.T) {
 	s.followMoveAdvice("status @n3")
 }
 
-// choosyStore is a store that can be made to refuse configurations.
-type choosyStore struct {
-	raft.LogStore
-	refuses atomic.Bool
-}
-
-func (s *choosyStore) StoreLogs(logs []*raft.Log) error {
-	if s.refuses.Load() && slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration }) {
-		return errors.New("not now")
-	}
-	return s.LogStore.StoreLogs(logs)
-}
-
-// The configuration gives n3 a second address, by an operator's call or as the record of a move. n3
-// misses that, and starts at a third address under another leader.
+// An operator gives n3 a second address. n3 misses that, and starts at a third one under another
+// leader.
 func TestAdviceRepairsRefusedMove(t *testing.T) {
 	need.Slow(t)
 	t.Parallel()
-	for _, cause := range []string{"AddVoter", "record"} {
-		t.Run(cause, func(t *testing.T) {
-			t.Parallel()
-			s, nodes := &hostSite{t: t, addresses: child.FreeAddrs(t, 5)}, map[string]*raftnode.Node{}
-			logs := &choosyStore{LogStore: raft.NewInmemStore()}
-			stores := map[string]raftnode.Store{"n3": {Log: logs, Stable: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}}
-			start := func(id, address string) {
-				s.addresses[id[1]-'1'] = address
-				nodes[id] = openNode(t, raftnode.Config{ID: id, Advertise: address, Join: slices.Clone(s.addresses[:3]), Store: stores[id]})
-			}
-			for _, id := range []string{"n1", "n2", "n3"} {
-				start(id, s.address(id))
-			}
-			s.await("status -restart n3 @n1", 0)
-			s.await("status @n3", 0)
-			s.await("transfer n1 @n1", 0)
-			stop(t, nodes["n3"])
-			if second := raft.ServerAddress(s.addresses[3]); cause == "AddVoter" {
-				s.until("change of the address", func() bool {
-					return nodes["n1"].AddVoter("n3", second, 0, 0).Error() == nil || nodes["n2"].AddVoter("n3", second, 0, 0).Error() == nil
-				})
-			} else {
-				logs.refuses.Store(true)
-				start("n3", string(second))
-				s.until("record of the move", func() bool { status := nodes["n2"].Status(); return lists(&status, "n3", second) })
-				stop(t, nodes["n3"])
-				logs.refuses.Store(false)
-			}
-			s.await("transfer n2 @n1", 0)
-			start("n3", s.addresses[4])
-			s.followMoveAdvice("status " + s.addresses[4])
-		})
+	s, nodes := &hostSite{t: t, addresses: child.FreeAddrs(t, 5)}, map[string]*raftnode.Node{}
+	stores := map[string]raftnode.Store{"n3": {Log: struct{ raft.LogStore }{raft.NewInmemStore()}, Stable: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}}
+	start := func(id, address string) {
+		s.addresses[id[1]-'1'] = address
+		nodes[id] = openNode(t, raftnode.Config{ID: id, Advertise: address, Join: slices.Clone(s.addresses[:3]), Store: stores[id]})
 	}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		start(id, s.address(id))
+	}
+	s.await("status -restart n3 @n1", 0)
+	s.await("status @n3", 0)
+	s.await("transfer n1 @n1", 0)
+	stop(t, nodes["n3"])
+	second := raft.ServerAddress(s.addresses[3])
+	s.until("change of the address", func() bool {
+		return nodes["n1"].AddVoter("n3", second, 0, 0).Error() == nil || nodes["n2"].AddVoter("n3", second, 0, 0).Error() == nil
+	})
+	s.await("transfer n2 @n1", 0)
+	start("n3", s.addresses[4])
+	s.followMoveAdvice("status " + s.addresses[4])
 }
