@@ -273,45 +273,32 @@ func TestCommitIndexThatNoVoterReachesIsForgotten(t *testing.T) {
 	})
 }
 
-func TestOldDiskOfARefilledServerStaysOut(t *testing.T) {
-	for _, since := range []string{"nothing", "a snapshot and a restart", "another refill, by a snapshot"} {
-		t.Run(since, func(t *testing.T) {
-			opts := shortLogs
-			opts.isEmpty = true
-			bubble(t, opts, func(_ *testing.T, c *cluster) {
-				all := []*node{c.add(), c.add(), c.add()}
-				for _, n := range all {
-					n.joinCluster(all...)
-				}
-				lead, followers := c.split()
-				member, judge := followers[0], followers[1]
-				refill := func(n *node) {
-					n.stop()
-					n.wipe()
-					n.joinCluster(all...)
-					c.awaitSuffrage(n, "Staging")
-					c.awaitSuffrage(n, "Voter")
-					c.converge()
-				}
-				lead.apply("a")
-				c.converge()
-				old := c.add()
-				old.id, old.conf.LocalID, old.disk, old.logs, old.snaps = member.id, member.id, member.disk, member.logs, member.snaps
-				refill(member)
-				switch since {
-				case "a snapshot and a restart":
-					c.compactAll()
-					judge.restart()
-				case "another refill, by a snapshot":
-					c.compactAll()
-					refill(judge)
-				}
-				member.stop()
-				old.start()
-				judge.awaitRefusal(old)
-			})
-		})
-	}
+// At another address, the old disk looks like a member that has moved. It votes only once it has
+// what the refilled server has acknowledged.
+func TestOldDiskOfARefilledServerCatchesUpFirst(t *testing.T) {
+	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
+		all := []*node{c.add(), c.add(), c.add()}
+		for _, n := range all {
+			n.joinCluster(all...)
+		}
+		lead, followers := c.split()
+		member := followers[0]
+		lead.apply("a")
+		c.converge()
+		old := c.add()
+		old.id, old.conf.LocalID, old.disk, old.logs, old.snaps = member.id, member.id, member.disk, member.logs, member.snaps
+		member.stop()
+		member.wipe()
+		member.joinCluster(all...)
+		c.awaitSuffrage(member, "Staging")
+		c.awaitSuffrage(member, "Voter")
+		lead.apply("b")
+		member.stop()
+		old.start()
+		c.awaitSuffrage(old, "Staging")
+		c.awaitSuffrage(old, "Voter")
+		c.expect("a", "b")
+	})
 }
 
 func TestLogOfAServiceWithOnlyJobs(t *testing.T) {

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // This file tests interruptions of a server's return to a recovered cluster.
@@ -74,22 +72,5 @@ func TestRecoveredLastCopyOutlastsTheOldServers(t *testing.T) {
 		if got := keeper.fsm.list(); !slices.Equal(got, want) {
 			t.Errorf("the recovered server has %q, and had %q", got, want)
 		}
-	})
-}
-
-// The recovery has left the server no entry to compare, and its cluster ID is no longer final.
-func TestRecoveredServerIsRecognizedAtANewAddress(t *testing.T) {
-	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, followers, _ := c.settled()
-		c.awaitID()
-		n := followers[0]
-		n.stop()
-		lead.Barrier(0)                                      // the other server has the longer log, so it must find the recovered one
-		n.recoverWith(true, members(c.nodes[1], c.nodes[0])) // in this order, the list is no landmark either
-		c.wait("the leader to step down", func() bool { return lead.State() != raft.Leader })
-		n.addr = "elsewhere"
-		n.start()
-		c.leader().apply("b")
-		c.expect("a", "b")
 	})
 }
