@@ -209,7 +209,7 @@ func TestVote(t *testing.T) {
 		{"voted for another in an older term", votedFor("b"), "a 6 8@4", adopted, granted},
 		{"asked again", votedFor("a"), "a 5 8@4", granted, granted},
 		{"asked again with a shorter log", votedFor("a"), "a 5 7@4", longer, longer},
-		{"asked again from another address", votedFor("a"), "a@addr-z 5 8@4", granted, granted},
+		{"asked again from another address", votedFor("a"), "a@addr-z 5 8@4", voted, granted},
 		{"a recycled address", votedFor("b@addr-a"), "a 5 8@4", voted, granted},
 		{"asked again without an ID", votedFor("a"), "@addr-a 5 8@4", granted, granted},
 		{"another address without an ID", votedFor("a"), "@addr-b 5 8@4", voted, granted},
