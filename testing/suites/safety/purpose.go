@@ -68,12 +68,8 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its term, and a part or a library drops the cluster ID that would show it",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `drift|move`, circumstance: words.OutOfTouch,
-		reason: "all addresses have changed at once",
-	},
-	{
-		symptoms: "no-writes left-behind", history: allThen + `drift:S`,
-		reason: "all addresses have changed within seconds, and the one that was recorded may be that of a shorter log",
+		symptoms: "no-writes left-behind", history: `drift|move`, circumstance: words.MajorityMoved,
+		reason: "the voters at their listed addresses are no majority, so no leader can record a move",
 	},
 	{
 		symptoms: "no-writes left-behind unready", history: `wrapnet|plainnet|bindaddr`, circumstance: words.MoveRefused,

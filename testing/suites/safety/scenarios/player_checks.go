@@ -200,15 +200,27 @@ func (p *player) observeLastState() {
 			p.ledger.observe(words.MovedEmpty)
 		}
 	}
-	if len(p.list) > 1 && slices.ContainsFunc(p.targets(words.All), p.isOutOfTouch) {
-		p.ledger.observe(words.OutOfTouch)
+	if p.hasMajorityMoved() {
+		p.ledger.observe(words.MajorityMoved)
 	}
 }
 
-// isOutOfTouch reports whether a member lists no other at its present address, and none lists it so.
-func (p *player) isOutOfTouch(c *computer) bool {
-	finds := func(from, to *computer) bool {
-		return from.running() != nil && slices.ContainsFunc(from.service.Members(), func(s raft.Server) bool { return s.Address == to.server().Address })
+// hasMajorityMoved reports whether the voters that are at their listed addresses are no majority. It
+// goes by the list of the running server with the longest log.
+func (p *player) hasMajorityMoved() bool {
+	var list []raft.Server
+	var longest uint64
+	for _, c := range p.targets(words.All) {
+		if s := c.running(); s != nil && s.LastIndex() > longest {
+			list, longest = s.Members(), s.LastIndex()
+		}
 	}
-	return !slices.ContainsFunc(except(p.targets(words.All), c), func(o *computer) bool { return finds(c, o) || finds(o, c) })
+	moved := 0
+	for _, s := range list {
+		if c := p.computerOf(s.ID); s.Suffrage == raft.Voter && s.Address != c.server().Address {
+			moved++
+		}
+	}
+	voters := len(votersOf(list))
+	return voters > 1 && 2*moved >= voters
 }

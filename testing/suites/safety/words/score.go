@@ -165,7 +165,7 @@ const (
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
 	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
 	MovedEmpty     Circumstance = "moved-empty"      // a member at an unlisted address has no entry of a leader, or is a stray
-	OutOfTouch     Circumstance = "out-of-touch"     // a member and all others list only each other's old addresses
+	MajorityMoved  Circumstance = "majority-moved"   // by the longest log, the voters that have not moved are no majority
 )
 
 func (s Score) String() string {
