@@ -174,13 +174,32 @@ func (s *strangers) swap() {
 		s.unswap()
 		return
 	}
-	namesakes := filter(s.servers, func(srv *server) bool { return srv.id == s.swapID && srv.isBound.Load() })
+	namesakes := filter(s.servers, func(srv *server) bool { return srv.id == s.swapID && srv.isBound.Load() && s.mayMove(srv) })
 	if len(namesakes) < 2 {
 		return
 	}
 	s.rng.Shuffle(len(namesakes), func(i, j int) { namesakes[i], namesakes[j] = namesakes[j], namesakes[i] })
 	s.swapped = namesakes[:2]
 	s.changePlaces(namesakes[0], namesakes[1])
+}
+
+// mayMove reports whether the other servers of srv's cluster are a majority, which a move needs (R33).
+func (s *strangers) mayMove(srv *server) bool {
+	others := filter(s.serversOf(srv.lineage), func(other *server) bool { return other != srv })
+	return len(others) == 2 && areListedVoters(others)
+}
+
+// areListedVoters reports whether each server lists all of them as voters at their present addresses.
+func areListedVoters(servers []*server) bool {
+	for _, srv := range servers {
+		listed := srv.run.GetConfiguration().Configuration().Servers
+		for _, other := range servers {
+			if !slices.Contains(listed, raft.Server{Suffrage: raft.Voter, ID: other.id, Address: other.addr}) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 func (s *strangers) unswap() {
@@ -225,7 +244,7 @@ func (s *strangers) recover() {
 	if s.oneIn(4) {
 		how, fsm = recoveredWithFSM, new(rafttest.MockFSM)
 	}
-	if fsm != nil || lost[0].id == readReplica || lost[1].id == readReplica { // one voter of two is no majority
+	if fsm != nil || !areListedVoters(lost) { // the former members are no majority
 		s.servers = filter(s.servers, func(srv *server) bool { return srv.lineage != old })
 		s.lineages = filter(s.lineages, func(other *lineage) bool { return other != old })
 	}

@@ -51,8 +51,9 @@ func (c *call) isAccepted() bool {
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
 	case *raft.ForwardResponse:
-		// An identity request does not count, because a server answers it for any caller.
-		return len(resp.Reason) == 0 && c.request.(*raft.ForwardRequest).Kind != raft.ForwardIdentity
+		// A server tells any caller its identity and its status, so those requests do not count.
+		kind := c.request.(*raft.ForwardRequest).Kind
+		return len(resp.Reason) == 0 && kind != raft.ForwardIdentity && kind != raft.ForwardStatus
 	}
 	return false
 }
