@@ -17,6 +17,7 @@ func TestReasonToRefuseMove(t *testing.T) {
 	}
 	l := s.node("n1").raft.leadership
 	own, listed := l.node.currentClusterID().ID(), addrOf("n3")
+	l.recordedMoves = map[ServerID]*moveCheck{"n3": {address: listed, listedAt: "before its move"}}
 	for _, tt := range []struct {
 		suffrage ServerSuffrage
 		address  ServerAddress
@@ -29,7 +30,10 @@ func TestReasonToRefuseMove(t *testing.T) {
 		{Nonvoter, "new", identifiedEvent{cluster: clusterid.New(uint64(own) + 2)}, "no cluster ID"},
 		{Voter, "new", identifiedEvent{cluster: own, listedAt: "older"}, "replaced"},
 		{Voter, "new", identifiedEvent{cluster: own}, "replaced"},
-		{Staging, "new", identifiedEvent{cluster: own, listedAt: "older"}, ""},
+		{Staging, "new", identifiedEvent{cluster: own, listedAt: listed}, ""},
+		{Staging, "new", identifiedEvent{cluster: own, listedAt: "older"}, "replaced"},
+		{Staging, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, ""},
+		{Voter, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, "replaced"},
 		{Nonvoter, "new", identifiedEvent{cluster: own, listedAt: "older"}, ""},
 		{Voter, addrOf("n2"), identifiedEvent{cluster: own, listedAt: listed}, "n2 is listed"},
 	} {

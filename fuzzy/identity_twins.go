@@ -31,7 +31,6 @@ const (
 	bootedInPlace     event = "boot of a discarded machine at its old address"
 	bootedElsewhere   event = "boot of a discarded machine at another address"
 	twinExamined      event = "search that reaches a discarded machine"
-	twinUnseated      event = "removal of a discarded machine that has taken its successor's seat"
 	twinMistaken      event = "machine that counts at an address that was listed for its twin"
 	forkExcused       event = "fork that hashicorp/raft has too"
 	twinsParted       event = "partition between a member and its discarded machine"
@@ -90,7 +89,6 @@ func playTwins(h *history) {
 	for _, old := range w.discarded {
 		w.stop(old)
 	}
-	w.keepSeatedMachines()
 	w.repair()
 	if h.await(w.gather) {
 		h.settle(replicas(w.servers))
@@ -291,10 +289,6 @@ func (w *twins) enlist() {
 			w.startAt(restarted, srv, srv.addr) // with the others' present addresses
 		}
 		listed := addressIn(leader.GetConfiguration().Configuration(), srv.id)
-		if listed != srv.addr && w.discardedHolder(listed) != nil { // AddVoter is only for a machine without a twin
-			w.change(twinUnseated, srv, leader.RemoveServer(srv.id, 0, electionTimeout))
-			continue
-		}
 		if listed != srv.addr {
 			w.holders.Store(srv.addr, srv.drive)
 		}
@@ -312,29 +306,6 @@ func (w *twins) enlist() {
 			ctx, cancel := context.WithTimeout(context.Background(), pick(w.history, pauses[2:]))
 			w.note(staged, srv, leader.AddServer(ctx, srv.id, srv.addr))
 			cancel()
-		}
-	}
-}
-
-// discardedHolder returns the discarded machine for which an address was last listed, or nil.
-func (w *twins) discardedHolder(addr raft.ServerAddress) *server {
-	holder, _ := w.holders.Load(addr)
-	if i := slices.IndexFunc(w.discarded, func(old *server) bool { return holder == old.drive }); i >= 0 {
-		return w.discarded[i]
-	}
-	return nil
-}
-
-// keepSeatedMachines lets the operator keep each discarded machine that the newest log lists as a
-// voter. It has taken the seat while its successor was silent, and the majority may need it.
-func (w *twins) keepSeatedMachines() {
-	newest := withNewestLog(w.machines())
-	for i, srv := range w.servers {
-		old := w.discardedHolder(newest.transport.addressOf(srv.id))
-		if old != nil && slices.Contains(votersOf(newest.run.Raft), srv.id) {
-			w.tell("%s is kept instead of %s", old, srv)
-			w.stop(srv)
-			w.servers[i], w.discarded[slices.Index(w.discarded, old)] = old, srv
 		}
 	}
 }

@@ -100,6 +100,28 @@ func TestMovedNonvoterStaysOne(t *testing.T) {
 	})
 }
 
+// The server moves again before it has stored the record of its first move.
+func TestNodeMovesTwice(t *testing.T) {
+	bubble(t, options{latency: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		mover := followers[0]
+		c.converge()
+		move(mover)
+		for !lead.knows(mover) {
+			time.Sleep(time.Millisecond)
+		}
+		if mover.knows(mover) {
+			t.Fatal("the server has the record already")
+		}
+		move(mover)
+		c.awaitSuffrage(mover, "Voter")
+		c.converge()
+		if !lead.votesAt(mover) {
+			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
 // The only voter is elected at its new address, and records that once a member has looked for it.
 func TestMovedSoleVoterRecordsItself(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
