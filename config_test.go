@@ -209,6 +209,8 @@ func TestNextConfiguration(t *testing.T) {
 		{"a b-", membershipChange{stageServer, "b", "X", 0}, "a b~@X"},
 		{"a b", membershipChange{stageServer, "b", "B", 0}, "a b~"}, // Server b loses its vote.
 		{"a", membershipChange{stageServer, "a", "A", 0}, "need at least one voter in configuration: {[{Staging a A}]}"},
+		{"a b~ c-", membershipChange{moveServer, "b", "C", 0}, "a b~@C c-@B"},
+		{"a b~", membershipChange{moveServer, "b", "A", 0}, "found duplicate address in configuration: A"},
 		{"a b~", membershipChange{Promote, "b", "", 0}, "a b"},
 		// Promote does not affect a non-voter.
 		{"a b-", membershipChange{Promote, "b", "", 0}, "a b-"},

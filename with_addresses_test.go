@@ -35,7 +35,6 @@ func TestReasonToRefuseMove(t *testing.T) {
 		{Staging, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, ""},
 		{Voter, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, "replaced"},
 		{Nonvoter, "new", identifiedEvent{cluster: own, listedAt: "older"}, ""},
-		{Voter, addrOf("n2"), identifiedEvent{cluster: own, listedAt: listed}, "n2 is listed"},
 	} {
 		got := l.reasonToRefuseMove(&moveCheck{member: Server{tt.suffrage, "n3", listed}, address: tt.address}, tt.answer)
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {

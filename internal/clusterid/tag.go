@@ -1,6 +1,6 @@
-// Package clusterid holds the rules by which servers found a cluster, compare their logs by
-// landmarks, agree on an ID, and refuse other clusters (R38). It has no clock, disk or network, so
-// its tests can explore every history of a small cluster.
+// Package clusterid holds the rules by which servers found a cluster, agree on an ID, and refuse
+// other clusters (R38). It has no clock, disk or network, so its tests can explore every history of
+// a small cluster.
 //
 // Every message carries its sender's [Tag], which holds no cluster ID, a provisional ID (an offer),
 // or a final ID (a binding one). A server with a binding ID is called bound.

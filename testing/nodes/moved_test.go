@@ -122,6 +122,122 @@ func TestNodeMovesTwice(t *testing.T) {
 	})
 }
 
+// Containers that restart together can get each other's addresses.
+func TestNodeMovesToAListedAddress(t *testing.T) {
+	for _, how := range []string{"swap", "chain", "of a dead non-voter"} {
+		t.Run(how, func(t *testing.T) {
+			bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				a, b, back := followers[0], followers[1], followers[:2]
+				if how == "of a dead non-voter" {
+					c.must(lead.DemoteVoter(b.id, 0, 0))
+					back = back[:1]
+				}
+				c.converge()
+				a.stop()
+				b.stop()
+				if a.addr, b.addr = b.addr, a.addr; how == "chain" {
+					b.addr = "fresh"
+				}
+				for _, n := range back {
+					n.start()
+				}
+				time.Sleep(10 * time.Second)
+				if slices.ContainsFunc(back, func(n *node) bool { return !lead.votesAt(n) }) {
+					t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+				}
+			})
+		})
+	}
+}
+
+// The old addresses are silent, so each check takes its whole timeout.
+func TestManyNonvotersMoveAtOnce(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		for range 20 {
+			n := c.add()
+			n.start()
+			c.must(lead.AddNonvoter(n.id, n.addr, 0, 0))
+		}
+		c.converge()
+		for _, n := range c.nodes[3:] {
+			c.net.Isolate(n.addr)
+		}
+		move(c.nodes[3:]...)
+		if time.Sleep(5 * time.Second); !lead.knows(c.nodes...) {
+			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
+func TestPromotedReplicaKeepsItsVoteThroughAMove(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, n := c.leader(), c.add()
+		n.conf.JoinAsNonvoter = true
+		n.start()
+		c.must(lead.AddVoter(n.id, n.addr, 0, 0))
+		c.converge()
+		move(n)
+		if time.Sleep(10 * time.Second); !lead.votesAt(n) {
+			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
+// withoutHairpin advertises an inside address, and can't reach its own outside address.
+type withoutHairpin struct {
+	endpoint
+	outside raft.ServerAddress
+}
+
+func (n withoutHairpin) LocalAddr() raft.ServerAddress { return "inside-" + n.outside }
+
+func (n withoutHairpin) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
+	if to == n.outside {
+		return errors.New("no route")
+	}
+	return n.endpoint.Forward(ctx, id, to, req, resp)
+}
+
+func hideBehindNAT(n *node) {
+	n.wire = func(trans raft.Transport) raft.Transport { return withoutHairpin{trans.(endpoint), n.addr} }
+}
+
+// A follower's check of the leader's listed address fails, and so does the leader's own.
+func TestLeaderBehindNATKeepsItsAddress(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, prepare: hideBehindNAT}, func(t *testing.T, c *cluster) {
+		c.net.Intercept(func(m rafttest.Message) error {
+			if req, ok := m.Request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardIdentity {
+				return errors.New("connection reset")
+			}
+			return nil
+		})
+		lead := c.leader()
+		if time.Sleep(time.Minute); !lead.knows(c.nodes...) {
+			t.Errorf("nobody has moved, but the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
+// The other voter has missed its promotion, so it never campaigns, and only asks whether it was removed.
+func TestServerBehindNATIsElectedWithoutAClusterID(t *testing.T) {
+	bubble(t, options{size: 1, prepare: hideBehindNAT, config: func(c *raft.Config) { c.ClusterIDDisabled = true }}, func(t *testing.T, c *cluster) {
+		lead, n := c.leader(), c.add()
+		n.wire = nil
+		n.start()
+		c.must(lead.AddNonvoter(n.id, n.addr, 0, 0))
+		lead.apply("a")
+		c.converge()
+		n.stop()
+		lead.AddVoter(n.id, n.addr, 0, 0)
+		time.Sleep(300 * time.Millisecond)
+		lead.restart()
+		n.start()
+		c.leader().apply("b")
+	})
+}
+
 // The only voter is elected at its new address, and records that once a member has looked for it.
 func TestMovedSoleVoterRecordsItself(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {

@@ -326,6 +326,36 @@ func TestUnmarkedSoleVoterThatHasWrittenInTheOthersTermStaysApart(t *testing.T) 
 	})
 }
 
+// The founder has restarted while it was alone. The snapshot of a recovery has a configuration of
+// index 1, like its own first one.
+func TestFormerSoleVoterFollowsARecoveredServer(t *testing.T) {
+	bubble(t, options{size: 1, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		founder := c.leader()
+		founder.apply("a")
+		founder.restart()
+		survivor, lost := c.add(), c.add()
+		for _, n := range []*node{survivor, lost} {
+			n.start()
+			c.must(c.leaderOf(founder).AddVoter(n.id, n.addr, 0, 0))
+		}
+		c.converge()
+		c.isolate(founder)
+		c.leaderOf(survivor, lost).apply("b")
+		c.converge(survivor, lost)
+		survivor.stop()
+		lost.stop()
+		time.Sleep(time.Minute)
+		c.history.forget()
+		survivor.recoverWith(true, members(survivor))
+		survivor.start()
+		c.leaderOf(survivor).apply("c")
+		c.heal()
+		c.must(survivor.AddNonvoter(founder.id, founder.addr, 0, 0))
+		survivor.apply("d")
+		c.expect("a", "b", "c", "d")
+	})
+}
+
 // The second voter takes no entries until it is admitted, so its admission must precede the
 // promotion that is due (R24).
 func TestSoleVoterAdmitsItsSecondVoterFirst(t *testing.T) {
