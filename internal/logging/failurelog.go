@@ -109,14 +109,6 @@ func (t *Failures) Over(now time.Time, log Func, text string, args ...any) {
 // Lasts reports whether there has been a failure and no recovery since.
 func (t *Failures) Lasts() bool { return t.history != nil && !t.since.IsZero() }
 
-// LastAt returns when the latest failure occurred, or the zero time.
-func (t *Failures) LastAt() time.Time {
-	if t.history == nil {
-		return time.Time{}
-	}
-	return t.last
-}
-
 // HasLogged reports whether a failure has ever been logged.
 func (t *Failures) HasLogged() bool { return t.history != nil && !t.told.IsZero() }
 

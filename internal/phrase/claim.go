@@ -30,8 +30,5 @@ func ReadClaim(text string) (Claim, bool) {
 	return Claim{}, false
 }
 
-// MemberAnswers is one of the reasons that follow a Claim and the word "but".
-const MemberAnswers = "the member still answers there"
-
 // MovesGuide is the part of the manual for a member that is not at its listed address.
 const MovesGuide = "docs/guides/members.md#a-move-is-refused"
