@@ -33,6 +33,8 @@ func TestReasonToRefuseMove(t *testing.T) {
 		{Staging, "new", identifiedEvent{cluster: own, listedAt: listed}, ""},
 		{Staging, "new", identifiedEvent{cluster: own, listedAt: "older"}, "replaced"},
 		{Staging, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, ""},
+		{Staging, "new", identifiedEvent{cluster: own, listedAt: addrOf("n2")}, ""},
+		{Voter, "new", identifiedEvent{cluster: own, listedAt: addrOf("n2")}, "replaced"},
 		{Voter, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, "replaced"},
 		{Nonvoter, "new", identifiedEvent{cluster: own, listedAt: "older"}, ""},
 	} {

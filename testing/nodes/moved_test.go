@@ -124,13 +124,15 @@ func TestNodeMovesTwice(t *testing.T) {
 
 // Containers that restart together can get each other's addresses.
 func TestNodeMovesToAListedAddress(t *testing.T) {
-	for _, how := range []string{"swap", "chain", "of a dead non-voter"} {
+	for _, how := range []string{"swap", "chain", "of a dead non-voter", "of a dead voter"} {
 		t.Run(how, func(t *testing.T) {
 			bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 				lead, followers := c.split()
 				a, b, back := followers[0], followers[1], followers[:2]
 				if how == "of a dead non-voter" {
 					c.must(lead.DemoteVoter(b.id, 0, 0))
+				}
+				if strings.Contains(how, "dead") {
 					back = back[:1]
 				}
 				c.converge()
@@ -145,6 +147,12 @@ func TestNodeMovesToAListedAddress(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				if slices.ContainsFunc(back, func(n *node) bool { return !lead.votesAt(n) }) {
 					t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+				}
+				if how == "of a dead voter" { // It returns under another leader.
+					c.must(lead.LeadershipTransferToServer(a.id, a.addr))
+					b.addr = "fresh"
+					b.start()
+					c.awaitSuffrage(b, "Voter")
 				}
 			})
 		})
@@ -181,6 +189,21 @@ func TestPromotedReplicaKeepsItsVoteThroughAMove(t *testing.T) {
 		move(n)
 		if time.Sleep(10 * time.Second); !lead.votesAt(n) {
 			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
+func TestRemovedVoterReturnsAsAReplica(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		n := followers[0]
+		c.converge()
+		n.stop()
+		c.must(lead.RemoveServer(n.id, 0, 0))
+		n.conf.JoinAsNonvoter = true
+		n.start()
+		if err := lead.AddServer(t.Context(), n.id, n.addr); !errors.Is(err, raft.ErrStaysNonvoter) {
+			t.Errorf("AddServer returns %v, and the server is a %s", err, lead.suffrage(n.id))
 		}
 	})
 }
