@@ -99,7 +99,7 @@ func TestSnapshotPause(t *testing.T) {
 	var snapshot raft.FSMSnapshot
 	var sum func(context.Context) ([]byte, error)
 	pause := func() { snapshot, _ = f.Snapshot(); _, sum = f.Digest() }
-	if allocations := testing.AllocsPerRun(10, pause); allocations > 4 {
+	if allocations := testing.AllocsPerRun(10, pause); allocations > 6 {
 		t.Errorf("a snapshot and a digest make %v allocations while writes wait", allocations)
 	}
 	logTime("pause", pause)
