@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
@@ -116,22 +115,16 @@ type versions struct {
 
 	highestSucceeded atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 	requests         versionRequests
-
-	askState atomic.Pointer[func() uint64] // see private.WatchStateVersion
 }
 
-func init() {
-	private.WatchStateVersion = func(node any, version func() uint64) { node.(*Raft).versions.askState.Store(&version) }
-}
-
-// ofState returns the value of Status.StateVersion. A new leader does not know yet how much of its
+// stateVersion returns the value of Status.StateVersion. A new leader does not know yet how much of its
 // log the state lacks, and no condition shows that.
-func (v *versions) ofState(st *status) *uint64 {
-	ask := v.askState.Load()
-	if ask == nil || st.state == Leader && st.commit < st.readIndex {
+func (s *shared) stateVersion(st *status) *uint64 {
+	service := s.service.Load()
+	if service == nil || st.state == Leader && st.commit < st.readIndex {
 		return nil
 	}
-	return new((*ask)())
+	return new((*service).StateVersion())
 }
 
 func encodeVersions(minimum, required uint64) []byte {

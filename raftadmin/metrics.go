@@ -206,6 +206,9 @@ func metricsText(s *raft.Status, gauges private.Gauges) string {
 	var found foundConditions
 	found.add(s)
 	found.write(&g)
+	services := serviceGauges{}
+	services.add(gauges.Service)
+	services.write(&g)
 	return g.text.String()
 }
 
@@ -262,11 +265,12 @@ type groupSummary struct {
 	fsm map[string]float64
 
 	conditions foundConditions
+	services   serviceGauges
 }
 
 // summarizeGroups summarizes all groups that run on a host.
 func summarizeGroups(host *raftgroups.Host) (f groupSummary) {
-	f.fsm = map[string]float64{}
+	f.fsm, f.services = map[string]float64{}, serviceGauges{}
 	ofFSM := fsmMetrics()
 	for _, group := range host.Groups() {
 		if node := host.Node(group); node != nil {
@@ -274,6 +278,7 @@ func summarizeGroups(host *raftgroups.Host) (f groupSummary) {
 			f.conditions.add(&s)
 			gauges := private.GaugesOf(node.Raft)
 			f.lastBackup = max(f.lastBackup, gauges.LastBackup)
+			f.services.add(gauges.Service)
 			if gauges.IsStalled {
 				f.stalled++
 			}
@@ -327,6 +332,7 @@ func hostMetricsText(s *raftgroups.Status, groups groupSummary) string {
 	// The certificate is the host's, and may expire while no group runs.
 	groups.conditions.own |= health.If(orNone(s.Certificate).Warning != "", health.CertificateExpires)
 	groups.conditions.write(&g)
+	groups.services.write(&g)
 	return g.text.String()
 }
 

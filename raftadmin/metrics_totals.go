@@ -18,6 +18,7 @@ func totalsText(t *metrics.Totals) string {
 	g.writeCounter("raft_commands_total", helpCommands, `outcome="applied"`, &t.Applied)
 	g.writeCounter("raft_commands_total", helpCommands, `outcome="refused"`, &t.Refused)
 	g.writeCounter("raft_commands_total", helpCommands, `outcome="unknown"`, &t.Unknown)
+	g.writeCommands(t.Commands())
 	g.writeHistogram("raft_commit_duration_seconds", "The time from this leader's append of a batch of commands to its commit.", &t.Commits)
 	g.writeHistogram("raft_disk_write_duration_seconds", "The duration of a write of the log, with its fsync.", &t.DiskWrites)
 	g.writeHistogram("raft_snapshot_duration_seconds", "The duration of a snapshot that this server has taken.", &t.Snapshots)

@@ -28,7 +28,7 @@ type Change[K cmp.Ordered, V any] struct {
 func (m Map[K, V]) Diff(old Map[K, V]) iter.Seq[Change[K, V]] {
 	return func(yield func(Change[K, V]) bool) {
 		c := m.codec()
-		for d := range m.differences(&old, nil) {
+		for d := range m.differences(&old, btree.Range[K]{}) {
 			if !yield(changeOf(c, d)) {
 				return
 			}
@@ -42,7 +42,7 @@ func (m Map[K, V]) Equal(other Map[K, V]) bool {
 	if m.Len() != other.Len() {
 		return false
 	}
-	for range m.differences(&other, nil) {
+	for range m.differences(&other, btree.Range[K]{}) {
 		return false
 	}
 	return true
@@ -50,8 +50,8 @@ func (m Map[K, V]) Equal(other Map[K, V]) bool {
 
 func (m *Map[K, V]) equals(other anyMap) bool { return m.Equal(*other.(*Map[K, V])) }
 
-// differences is like Diff without the copies, and in a range unless that is nil.
-func (m *Map[K, V]) differences(old *Map[K, V], within *btree.Range[K]) iter.Seq[btree.Difference[K, V]] {
+// differences is like Diff without the copies, and within a range.
+func (m *Map[K, V]) differences(old *Map[K, V], within btree.Range[K]) iter.Seq[btree.Difference[K, V]] {
 	return func(yield func(btree.Difference[K, V]) bool) {
 		c := m.codec()
 		m.tree.Diff(&old.tree, within, func(d btree.Difference[K, V]) bool {

@@ -58,13 +58,13 @@ func TestDiffAgainstGoMaps(t *testing.T) {
 			for _, old := range []pair{copies[len(copies)-2], copies[rng.IntN(len(copies))]} {
 				same(t, slices.Collect(p.m.Diff(old.m)), diffOfGoMaps(old.model, p.model, 0, numKeys))
 				same(t, p.m.Equal(old.m), maps.Equal(p.model, old.model))
-				keys := btree.Range[int64]{First: rng.Int64N(numKeys)}
-				keys.Last = keys.First + rng.Int64N(numKeys/2)
+				first := rng.Int64N(numKeys)
+				last := first + rng.Int64N(numKeys/2)
 				var inRange []Change[int64, int64]
-				for d := range p.m.differences(&old.m, &keys) {
+				for d := range p.m.differences(&old.m, Between(first, last).keys) {
 					inRange = append(inRange, changeOf(p.m.codec(), d))
 				}
-				same(t, inRange, diffOfGoMaps(old.model, p.model, keys.First, keys.Last))
+				same(t, inRange, diffOfGoMaps(old.model, p.model, first, last))
 			}
 		}
 	}
@@ -127,4 +127,13 @@ func TestEqualComparesWhatASnapshotWouldHave(t *testing.T) {
 			t.Errorf("change %d leaves the Maps equal", i)
 		}
 	}
+}
+
+func TestDiffOfKeysThatAreNoNumbers(t *testing.T) {
+	var old, m Map[float64, int64]
+	old.Set(math.NaN(), 1)
+	m.Set(math.NaN(), 1)
+	same(t, m.Equal(old), true)
+	m.Set(math.NaN(), 2)
+	same(t, len(slices.Collect(m.Diff(old))), 1)
 }

@@ -65,6 +65,11 @@ func (m Map[K, V]) From(key K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.tree.From(key, withValueCopies(m.codec(), yield)) }
 }
 
+// In is like [Map.All], for the keys of a range.
+func (m Map[K, V]) In(keys Range[K]) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { m.tree.In(keys.keys, withValueCopies(m.codec(), yield)) }
+}
+
 // Backward is like [Map.All], in descending order.
 func (m Map[K, V]) Backward() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.tree.Backward(nil, withValueCopies(m.codec(), yield)) }

@@ -2,11 +2,13 @@ package raftstate
 
 import (
 	"cmp"
+	"context"
 	"math/rand/v2"
 	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 
 	"github.com/hashicorp/raft/raftstate/internal/btree"
 )
@@ -19,15 +21,28 @@ import (
 // newest, and shares the result with those that have the same range and are as far behind.
 
 // A feed has the newest copy of a Map, and the watchers of that Map.
-type feed[K cmp.Ordered, V any] struct {
-	advancing sync.Mutex // It orders the calls of advance, which compares without mu.
+type feed[S any, K cmp.Ordered, V any] struct {
+	stateCodec *codec
+	offset     uintptr // The position of the Map in the state.
+
+	advancing sync.Mutex // It orders the calls of advance, which compares without mu, and guards picks.
+	picks     map[unsafe.Pointer]*pick[S, K, V]
 
 	mu       sync.Mutex
 	newest   *round[K, V]
+	state    *S             // The whole state of the newest round, which never changes.
 	watchers *watcher[K, V] // The root of their tree.
 	numAdded uint64
 
-	err atomic.Pointer[error]
+	err     atomic.Pointer[error]
+	running context.Context // It ends when the feed has failed.
+	stop    context.CancelFunc
+}
+
+func newFeed[S any, K cmp.Ordered, V any](stateCodec *codec, offset uintptr) *feed[S, K, V] {
+	f := &feed[S, K, V]{stateCodec: stateCodec, offset: offset, picks: map[unsafe.Pointer]*pick[S, K, V]{}}
+	f.running, f.stop = context.WithCancel(context.Background())
+	return f
 }
 
 // A round is a committed copy of the Map.
@@ -47,99 +62,113 @@ type mergeKey[K cmp.Ordered] struct {
 }
 
 // advance takes the Map of a view, unless it has that of a later one.
-func (f *feed[K, V]) advance(view, index uint64, rows Map[K, V]) {
+func (f *feed[S, K, V]) advance(v *view[S], index uint64) {
 	f.advancing.Lock()
 	defer f.advancing.Unlock()
-	previous, next := f.newest, &round[K, V]{view: view, index: index, rows: rows}
+	rows := *(*Map[K, V])(unsafe.Add(unsafe.Pointer(&v.State), f.offset))
+	previous, next := f.newest, &round[K, V]{view: v.number, index: index, rows: rows}
 	if previous != nil {
-		if view < previous.view || view == previous.view && index <= previous.index {
+		if v.number < previous.view || v.number == previous.view && index <= previous.index {
 			return
 		}
 		next.index, next.previousView = max(index, previous.index), previous.view
-		next.changes = slices.Collect(rows.differences(&previous.rows, nil))
+		next.changes = slices.Collect(rows.differences(&previous.rows, btree.Range[K]{}))
 	}
+	hasStrayed := f.checkPicks(v.State)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.newest = next
+	f.newest, f.state = next, &v.State
 	f.watchers.wakeFor(next.changes, previous)
+	if hasStrayed {
+		f.watchers.signalAll()
+	}
 }
 
 // add adds a watcher, and returns its first update.
-func (f *feed[K, V]) add(w *watcher[K, V]) Update[K, V] {
+func (f *feed[S, K, V]) add(w *watcher[K, V]) Update[S, K, V] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.numAdded++
-	w.number, w.priority, w.highest = f.numAdded, rand.Uint64(), w.keys.Last
+	w.number, w.priority, w.highest = f.numAdded, rand.Uint64(), w.keys.High
 	below, above := f.watchers.split(w)
 	f.watchers = below.join(w).join(above)
 	if f.failure() != nil {
 		w.signal()
 	}
-	rows, keys := f.newest.rows, w.keys
-	return Update[K, V]{f.newest.index, func(yield func(Change[K, V]) bool) {
-		for key, value := range rows.From(keys.First) {
-			if key > keys.Last || !yield(Change[K, V]{Key: key, New: value, HasNew: true}) {
+	rows := f.newest.rows.In(Range[K]{w.keys})
+	return Update[S, K, V]{f.newest.index, func(yield func(Change[K, V]) bool) {
+		for key, value := range rows {
+			if !yield(Change[K, V]{Key: key, New: value, HasNew: true}) {
 				return
 			}
 		}
-	}}
+	}, f.copierOf(f.state)}
 }
 
-func (f *feed[K, V]) remove(w *watcher[K, V]) {
+func (f *feed[S, K, V]) copierOf(state *S) func() S {
+	c := f.stateCodec
+	return func() S { return deepCopy(c, *state) }
+}
+
+func (f *feed[S, K, V]) remove(w *watcher[K, V]) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watchers = f.watchers.without(w)
 }
 
 // take returns a watcher's next update. There is none if its changes have cancelled each other.
-func (f *feed[K, V]) take(w *watcher[K, V]) (_ Update[K, V], hasChanges bool) {
+func (f *feed[S, K, V]) take(w *watcher[K, V]) (_ Update[S, K, V], hasChanges bool) {
 	f.mu.Lock()
-	seen, newest := w.seen, f.newest
+	seen, newest, state := w.seen, f.newest, f.state
 	w.seen = nil
 	f.mu.Unlock()
+	if seen == nil { // Another watcher's pick has strayed.
+		return Update[S, K, V]{}, false
+	}
 	changes, c := newest.changesSince(seen, w.keys), newest.rows.codec()
-	return Update[K, V]{newest.index, func(yield func(Change[K, V]) bool) {
+	return Update[S, K, V]{newest.index, func(yield func(Change[K, V]) bool) {
 		for _, d := range changes {
 			if !yield(changeOf(c, d)) {
 				return
 			}
 		}
-	}}, len(changes) > 0
+	}, f.copierOf(state)}, len(changes) > 0
 }
 
 // changesSince returns the changes in a range since an earlier round.
 func (r *round[K, V]) changesSince(seen *round[K, V], keys btree.Range[K]) []btree.Difference[K, V] {
 	if seen.view == r.previousView {
-		return upTo(from(r.changes, keys.First), keys.Last)
+		return upTo(from(r.changes, keys), keys)
 	}
 	key := mergeKey[K]{seen.view, keys}
 	merge, ok := r.merged.Load(key)
 	if !ok {
 		merge, _ = r.merged.LoadOrStore(key, sync.OnceValue(func() []btree.Difference[K, V] {
-			return slices.Collect(r.rows.differences(&seen.rows, &keys))
+			return slices.Collect(r.rows.differences(&seen.rows, keys))
 		}))
 	}
 	return merge.(func() []btree.Difference[K, V])()
 }
 
-// from and upTo cut sorted changes at a key, which they include.
-func from[K cmp.Ordered, V any](changes []btree.Difference[K, V], first K) []btree.Difference[K, V] {
-	return changes[sort.Search(len(changes), func(i int) bool { return changes[i].Key >= first }):]
+// from and upTo cut sorted changes where a range begins and ends.
+func from[K cmp.Ordered, V any](changes []btree.Difference[K, V], keys btree.Range[K]) []btree.Difference[K, V] {
+	return changes[sort.Search(len(changes), func(i int) bool { return !keys.BeginsAfter(changes[i].Key) }):]
 }
 
-func upTo[K cmp.Ordered, V any](changes []btree.Difference[K, V], last K) []btree.Difference[K, V] {
-	return changes[:sort.Search(len(changes), func(i int) bool { return changes[i].Key > last })]
+func upTo[K cmp.Ordered, V any](changes []btree.Difference[K, V], keys btree.Range[K]) []btree.Difference[K, V] {
+	return changes[:sort.Search(len(changes), func(i int) bool { return keys.EndsBefore(changes[i].Key) })]
 }
 
-// fail ends all watchers with an error.
-func (f *feed[K, V]) fail(err error) {
+// fail ends the feed and all its watchers. Only the first error counts.
+func (f *feed[S, K, V]) fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.err.Store(&err)
+	f.err.CompareAndSwap(nil, &err)
+	f.stop()
 	f.watchers.signalAll()
 }
 
-func (f *feed[K, V]) failure() error {
+func (f *feed[S, K, V]) failure() error {
 	if err := f.err.Load(); err != nil {
 		return *err
 	}
@@ -155,7 +184,7 @@ type watcher[K cmp.Ordered, V any] struct {
 
 	number, priority uint64 // The number orders the watchers with the same first key.
 	left, right      *watcher[K, V]
-	highest          K // The highest last key in this subtree.
+	highest          btree.Bound[K] // The highest upper bound in this subtree.
 }
 
 func (w *watcher[K, V]) signal() {
@@ -175,10 +204,10 @@ func (w *watcher[K, V]) signalAll() {
 
 // wakeFor wakes those idle watchers of a subtree that have one of the changes since a round.
 func (w *watcher[K, V]) wakeFor(changes []btree.Difference[K, V], since *round[K, V]) {
-	for ; w != nil && len(changes) > 0 && changes[0].Key <= w.highest; w = w.right {
+	for ; w != nil && len(changes) > 0 && !w.highest.IsPassedBy(changes[0].Key); w = w.right {
 		w.left.wakeFor(changes, since)
-		changes = from(changes, w.keys.First)
-		if w.seen == nil && len(changes) > 0 && changes[0].Key <= w.keys.Last {
+		changes = from(changes, w.keys)
+		if w.seen == nil && len(changes) > 0 && !w.keys.EndsBefore(changes[0].Key) {
 			w.seen = since
 			w.signal()
 		}
@@ -186,15 +215,15 @@ func (w *watcher[K, V]) wakeFor(changes []btree.Difference[K, V], since *round[K
 }
 
 func (w *watcher[K, V]) precedes(other *watcher[K, V]) bool {
-	return cmp.Or(cmp.Compare(w.keys.First, other.keys.First), cmp.Compare(w.number, other.number)) < 0
+	return cmp.Or(btree.CompareLow(w.keys.Low, other.keys.Low), cmp.Compare(w.number, other.number)) < 0
 }
 
 // with gives w new subtrees, and returns it.
 func (w *watcher[K, V]) with(left, right *watcher[K, V]) *watcher[K, V] {
-	w.left, w.right, w.highest = left, right, w.keys.Last
+	w.left, w.right, w.highest = left, right, w.keys.High
 	for _, child := range [...]*watcher[K, V]{left, right} {
 		if child != nil {
-			w.highest = max(w.highest, child.highest)
+			w.highest = btree.Higher(w.highest, child.highest)
 		}
 	}
 	return w

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/raftstate/internal/btree"
 )
 
 // A board has rows for watchers, and leases that leave the time of their end.
@@ -76,7 +74,7 @@ func rowsOf(s *board) *Map[int64, int64] { return &s.Rows }
 type mirror map[int64]int64
 
 // apply checks that each change begins where the view is.
-func (m mirror) apply(t *testing.T, u Update[int64, int64]) {
+func (m mirror) apply(t *testing.T, u Update[board, int64, int64]) {
 	for c := range u.Changes {
 		if old, hasOld := m[c.Key]; old != c.Old || hasOld != c.HasOld || c.Old == c.New && c.HasOld == c.HasNew {
 			t.Errorf("the view has %d (%t), and gets %+v", old, hasOld, c)
@@ -93,7 +91,7 @@ func TestWatchMergesTheChangesInItsRange(t *testing.T) {
 		mustCall(c, 0, setRow{4, 40})
 		var got [][]Change[int64, int64]
 		var last uint64
-		for u, err := range c.at(1).Watch(c.context(), rowsOf, 1, 3) {
+		for u, err := range c.at(1).Watch(c.context(), rowsOf, Between[int64](1, 3)) {
 			must(t, err)
 			if got = append(got, slices.Collect(u.Changes)); len(got) == 2 {
 				same(t, u.Index, last)
@@ -138,7 +136,7 @@ func TestWatchEnds(t *testing.T) {
 				leader := c.leader(0)
 				mustCall(c, leader+1, setRow{1, 1})
 				var last error
-				for _, last = range c.at(leader+1).Watch(c.context(), tt.field, 0, tt.last) {
+				for _, last = range c.at(leader+1).Watch(c.context(), tt.field, Between(0, tt.last)) {
 					if last == nil {
 						tt.event(c, leader, leader+1)
 					}
@@ -149,28 +147,136 @@ func TestWatchEnds(t *testing.T) {
 	}
 }
 
+func TestWatchEndsWithoutALeader(t *testing.T) {
+	for name, offset := range map[string]int{"on the leader": 0, "on a follower": 1} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+				cut := c.leader(0) + offset
+				other := c.endOfWatch(cut+1, rowsOf)
+				for range 2 { // The second watch begins on a server that is cut off already.
+					ended := c.endOfWatch(cut, rowsOf)
+					time.Sleep(time.Second)
+					c.network.Isolate(c.address(cut))
+					began := time.Now()
+					same(t, <-ended, ErrNoLeader)
+					if took := time.Since(began); took > 10*time.Second {
+						t.Errorf("the watch has ended after %v", took)
+					}
+				}
+				time.Sleep(time.Minute)
+				same(t, len(other), 0)
+			})
+		})
+	}
+}
+
+func TestWatchWaitsLongerWithLongTimeouts(t *testing.T) {
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		c.timeout = 20 * time.Second
+		for i := range 3 {
+			c.restart(i)
+		}
+		leader := c.leader(0)
+		ended := c.endOfWatch(leader+1, rowsOf)
+		time.Sleep(time.Second)
+		c.network.Isolate(c.address(leader + 1))
+		for known := range c.at(leader + 1).Node.WatchLeader(c.context()) {
+			if known.ID == "" {
+				break
+			}
+		}
+		time.Sleep(c.timeout / 2)
+		same(t, len(ended), 0)
+	})
+}
+
+// endOfWatch watches a Map of server i, and sends the error with which that ends.
+func (c *cluster[S]) endOfWatch(i int, field func(*S) *Map[int64, int64]) <-chan error {
+	ended, ctx := make(chan error, 1), c.context()
+	go func() {
+		for _, err := range c.at(i).Watch(ctx, field, Range[int64]{}) {
+			if err != nil {
+				ended <- err
+			}
+		}
+	}()
+	return ended
+}
+
+type (
+	tables struct {
+		Rows [2]Map[int64, int64]
+		Live uint8
+	}
+	switchTo struct{ Live uint8 }
+)
+
+func (c switchTo) Apply(s *tables, _ *Tx) (struct{}, error) { s.Live = c.Live; return struct{}{}, nil }
+
+func TestWatchFailsIfItsFunctionPicksAnotherMap(t *testing.T) {
+	live := func(s *tables) *Map[int64, int64] { return &s.Rows[s.Live] }
+	runCluster(t, New[tables]("tables", Commands{"switch": switchTo{}}), 1, func(t *testing.T, c *cluster[tables]) {
+		steady := c.endOfWatch(0, func(s *tables) *Map[int64, int64] { return &s.Rows[0] })
+		for _, other := range []uint8{1, 2} { // With 2 the function panics.
+			mustCall(c, 0, switchTo{0})
+			running := c.endOfWatch(0, live)
+			synctest.Sleep(time.Second)
+			same(t, len(running), 0)
+			mustCall(c, 0, switchTo{other})
+			same(t, <-running, errOtherMap)
+			same(t, <-c.endOfWatch(0, live), errOtherMap)
+		}
+		same(t, len(steady), 0)
+	})
+}
+
+func TestFollowersLearnOfALoneCommitAtOnce(t *testing.T) {
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		c.network.SetLatency(time.Millisecond, time.Millisecond)
+		time.Sleep(5 * time.Second)
+		leader := c.leader(0)
+		for caller := range 2 {
+			index := mustCall(c, leader+caller, setRow{1, 1})
+			synctest.Sleep(10 * time.Millisecond)
+			same(t, c.at(leader+2).Node.AppliedIndex(), index)
+
+			// Each write takes a request and an answer for each follower. A forwarded one also
+			// takes two for the command, and two for the notice to its caller.
+			const writes = 500
+			before := c.network.Counts().Sent
+			for range writes {
+				mustCall(c, leader+caller, setRow{1, 1})
+			}
+			if sent, want := int(c.network.Counts().Sent-before), writes*(4+4*caller); sent > want+writes/2 {
+				t.Errorf("%d writes back to back have taken %d messages, want about %d", writes, sent, want)
+			}
+		}
+	})
+}
+
 func TestFeedWakesOnlyTheWatchersOfChangedKeys(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	var f feed[int64, int64]
+	f := newFeed[Map[int64, int64], int64, int64](codecFor[Map[int64, int64]](), 0)
 	var rows Map[int64, int64]
+	advance := func(number uint64) { f.advance(&view[Map[int64, int64]]{State: rows, number: number}, number+1) }
 	var watchers []*watcher[int64, int64]
-	f.advance(0, 1, rows)
+	advance(0)
 	for view := uint64(1); view < 500; view++ {
-		keys := btree.Range[int64]{First: rng.Int64N(200)}
-		keys.Last = keys.First + rng.Int64N(1<<rng.IntN(7))
+		first := rng.Int64N(200) - 20
+		keys := []Range[int64]{{}, From(first), Key(first), Between(first, first+rng.Int64N(64))}[min(rng.IntN(20), 3)].keys
 		watchers = append(watchers, &watcher[int64, int64]{keys: keys, wake: make(chan struct{}, 1)})
 		f.add(watchers[len(watchers)-1])
 		if i := rng.IntN(3 * len(watchers)); i < len(watchers) {
 			f.remove(watchers[i])
 			watchers = slices.Delete(watchers, i, i+1)
 		}
-		changed := []int64{rng.Int64N(260), rng.Int64N(260)}
+		changed := []int64{rng.Int64N(260) - 30, rng.Int64N(260) - 30}
 		for _, key := range changed {
 			rows.Set(key, int64(view))
 		}
-		f.advance(view, view, rows)
+		advance(view)
 		for _, w := range watchers {
-			isHit := slices.ContainsFunc(changed, func(key int64) bool { return w.keys.First <= key && key <= w.keys.Last })
+			isHit := slices.ContainsFunc(changed, w.keys.Has)
 			if same(t, len(w.wake) > 0, isHit); isHit {
 				<-w.wake
 				f.take(w)
@@ -240,14 +346,15 @@ func renewLease(ctx context.Context, c *cluster[board], lease hold) {
 func followRows(ctx context.Context, c *cluster[board], i int, delay time.Duration) (m mirror) {
 	for reached := uint64(0); ctx.Err() == nil; time.Sleep(time.Millisecond) {
 		m = mirror{}
-		for u, err := range c.at(i).Watch(ctx, rowsOf, sumKey, math.MaxInt64) {
+		for u, err := range c.at(i).Watch(ctx, rowsOf, Range[int64]{}) {
 			if err != nil {
-				if ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) {
+				if ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) && !errors.Is(err, ErrNoLeader) {
 					c.t.Errorf("the watch has ended with %v", err)
 				}
 				break
 			}
 			m.apply(c.t, u)
+			same(c.t, maps.Collect(u.State().Rows.All()), map[int64]int64(m))
 			var sum int64
 			for _, value := range m {
 				sum += value

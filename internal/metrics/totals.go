@@ -20,6 +20,8 @@ type Totals struct {
 
 	// These count the calls that have proposed a command, by what the caller was told.
 	Applied, Refused, Unknown Total
+
+	commands
 }
 
 // NewTotals returns empty totals. If host is not nil, every update also goes to it, so a host's totals
@@ -32,6 +34,7 @@ func NewTotals(start time.Time, host *Totals) *Totals {
 		t.Commits.host, t.Snapshots.host = &host.Commits, &host.Snapshots
 		t.FailedSnapshots.host, t.LeaderChanges.host = &host.FailedSnapshots, &host.LeaderChanges
 		t.Applied.host, t.Refused.host, t.Unknown.host = &host.Applied, &host.Refused, &host.Unknown
+		t.commands.host = &host.commands
 	}
 	return t
 }

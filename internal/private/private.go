@@ -47,10 +47,6 @@ var (
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
-	// WatchStateVersion makes a *raft.Raft report the result of version, which must not block, as
-	// Status.StateVersion.
-	WatchStateVersion func(node any, version func() uint64)
-
 	// CopyTLS copies a *raft.TransportTLS. While a transport uses the copy, SetSecret takes the
 	// original for in use too.
 	CopyTLS func(settings any) any
@@ -88,6 +84,8 @@ var (
 type Gauges struct {
 	IsStalled  bool  // see [health.Stall]
 	LastBackup int64 // the Unix time at which the node last delivered a whole backup, or 0
+
+	Service *ServiceGauges // nil unless the node runs a Service
 }
 
 // ShutDownNode is Shutdown for a *raftnode.Node. It calls afterTransfer once the node has no

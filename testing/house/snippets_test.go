@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// snippetSources are the files from which the manual takes its Go code. `go test ./...` compiles
+// snippetSources are the files from which the manual takes its Go code. The tests compile
 // them all.
 var snippetSources = []string{
 	"example_durable_test.go", "examples/counter/*.go", "examples/locks/sessions.go",
@@ -15,6 +15,7 @@ var snippetSources = []string{
 	"testing/nodes/discovery_test.go",
 	"testing/nodes/manual_test.go",
 	"testing/nodes/migration_test.go",
+	"testing/suites/manual/compound_keys_test.go",
 }
 
 // Each paragraph of Go code in the manual stands in one of the snippetSources, apart from indentation

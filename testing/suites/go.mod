@@ -23,6 +23,7 @@ require (
 	golang.org/x/tools v0.54.0
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
+	rsc.io/ordered v1.1.1
 )
 
 require (

@@ -13,23 +13,19 @@ type Difference[K cmp.Ordered, V any] struct {
 	Old, New *V
 }
 
-// A Range is the keys from First to Last, inclusive.
-type Range[K cmp.Ordered] struct{ First, Last K }
-
-// Diff yields the differences from old to t in the order of their keys, in a range unless that is
-// nil.
-func (t *Tree[K, V]) Diff(old *Tree[K, V], within *Range[K], yield func(Difference[K, V]) bool) {
+// Diff yields the differences from old to t within a range, in the order of their keys.
+func (t *Tree[K, V]) Diff(old *Tree[K, V], within Range[K], yield func(Difference[K, V]) bool) {
 	// For the keys of pending writes the nodes are outdated, so those are looked up.
 	var room [2 * maxPending]K
 	written := t.pending.appendKeysApart(room[:0], &old.pending)
 	lookUp := func(key K) bool {
 		d := Difference[K, V]{key, old.Get(key), t.Get(key)}
-		return d.Old == d.New || within != nil && (key < within.First || key > within.Last) || yield(d)
+		return d.Old == d.New || !within.Has(key) || yield(d)
 	}
 	for d := range diffNodes(old.root, t.root, within) {
 		isWritten := false
-		for ; len(written) > 0 && written[0] <= d.Key; written = written[1:] {
-			if isWritten = written[0] == d.Key; !lookUp(written[0]) {
+		for ; len(written) > 0 && !cmp.Less(d.Key, written[0]); written = written[1:] {
+			if isWritten = !cmp.Less(written[0], d.Key); !lookUp(written[0]) {
 				return
 			}
 		}
@@ -57,11 +53,11 @@ func (p *pendingWrites[K, V]) appendKeysApart(keys []K, other *pendingWrites[K, 
 		}
 	}
 	slices.Sort(keys)
-	return slices.Compact(keys)
+	return slices.CompactFunc(keys, func(a, b K) bool { return cmp.Compare(a, b) == 0 })
 }
 
 // diffNodes returns the differences between two roots.
-func diffNodes[K cmp.Ordered, V any](oldRoot, newRoot *node[K, V], within *Range[K]) func(func(Difference[K, V]) bool) {
+func diffNodes[K cmp.Ordered, V any](oldRoot, newRoot *node[K, V], within Range[K]) func(func(Difference[K, V]) bool) {
 	return func(yield func(Difference[K, V]) bool) {
 		if oldRoot == newRoot {
 			return
@@ -78,14 +74,15 @@ func diffNodes[K cmp.Ordered, V any](oldRoot, newRoot *node[K, V], within *Range
 				b.descend()
 			default:
 				var d Difference[K, V]
-				isInOld, isInNew := heightB < 0 || heightA == 0 && a.key() <= b.key(), heightA < 0 || heightB == 0 && b.key() <= a.key()
+				isInOld := heightB < 0 || heightA == 0 && !cmp.Less(b.key(), a.key())
+				isInNew := heightA < 0 || heightB == 0 && !cmp.Less(a.key(), b.key())
 				if isInOld {
 					d.Key, d.Old = a.take()
 				}
 				if isInNew {
 					d.Key, d.New = b.take()
 				}
-				if within != nil && d.Key > within.Last || d.Old != d.New && !yield(d) {
+				if within.EndsBefore(d.Key) || d.Old != d.New && !yield(d) {
 					return
 				}
 			}
@@ -97,7 +94,7 @@ func diffNodes[K cmp.Ordered, V any](oldRoot, newRoot *node[K, V], within *Range
 type cursor[K cmp.Ordered, V any] struct {
 	path   []place[K, V] // from a node above the root; empty at the end
 	levels int           // of the tree, plus one
-	within *Range[K]
+	within Range[K]
 }
 
 type place[K cmp.Ordered, V any] struct {
@@ -105,7 +102,7 @@ type place[K cmp.Ordered, V any] struct {
 	i    int
 }
 
-func newCursor[K cmp.Ordered, V any](root *node[K, V], within *Range[K]) cursor[K, V] {
+func newCursor[K cmp.Ordered, V any](root *node[K, V], within Range[K]) cursor[K, V] {
 	c := cursor[K, V]{levels: 2, within: within}
 	if root != nil {
 		for n := root; !n.isLeaf(); n = n.children[0] {
@@ -138,10 +135,12 @@ func (c *cursor[K, V]) take() (K, *V) {
 // descend moves to the subtree's first part that is not below the range.
 func (c *cursor[K, V]) descend() {
 	n, first := c.subtree(), 0
-	if c.within != nil && n.isLeaf() {
-		first, _ = slices.BinarySearch(n.keys, c.within.First)
-	} else if c.within != nil {
-		first = n.childFor(c.within.First)
+	switch low := c.within.Low; {
+	case low.Kind == Unlimited:
+	case n.isLeaf():
+		first, _ = slices.BinarySearch(n.keys, low.Key)
+	default:
+		first = n.childFor(low.Key)
 	}
 	c.path = append(c.path, place[K, V]{n, first - 1})
 	c.advance()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -20,20 +21,41 @@ import (
 
 type Store struct {
 	Keys     raftstate.Map[string, string]
-	Revision uint64                       // The index of the last change.
-	History  raftstate.Map[uint64, Event] // The latest changes, by the revision before each.
+	Revision uint64                       // The index of the last command that has changed keys.
+	History  raftstate.Map[uint64, Event] // The latest events, by the revision before each.
 }
 
+// An Event has all changes of one command.
 type Event struct {
-	Revision   uint64
-	Key, Value string
+	Revision uint64
+	Changes  []Change
 }
 
-type Put struct{ Key, Value string }
+type Change struct {
+	Key, Value string
+	IsDeleted  bool
+}
 
-func (c Put) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
-	s.Keys.Set(c.Key, c.Value)
-	s.History.Set(s.Revision, Event{tx.Index, c.Key, c.Value})
+type DeletePrefix struct{ Prefix string }
+
+func (c DeletePrefix) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
+	var changes []Change
+	for key := range s.Keys.In(raftstate.Prefix(c.Prefix)) {
+		s.Keys.Delete(key)
+		changes = append(changes, Change{Key: key, IsDeleted: true})
+	}
+	return s.record(tx, changes...), nil
+}
+
+// record adds changes to the running command's event, and keeps the last 1,000 events.
+func (s *Store) record(tx *raftstate.Tx, changes ...Change) (revision uint64) {
+	for before, last := range s.History.Backward() {
+		if last.Revision == tx.Index { // The command has called record before.
+			s.Revision, changes = before, append(last.Changes, changes...)
+		}
+		break
+	}
+	s.History.Set(s.Revision, Event{tx.Index, changes})
 	s.Revision = tx.Index
 	for oldest := range s.History.All() {
 		if s.History.Len() <= 1000 {
@@ -41,7 +63,25 @@ func (c Put) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
 		}
 		s.History.Delete(oldest)
 	}
-	return s.Revision, nil
+	return s.Revision
+}
+
+type Put struct{ Key, Value string }
+
+func (c Put) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
+	s.Keys.Set(c.Key, c.Value)
+	return s.record(tx, Change{Key: c.Key, Value: c.Value}), nil
+}
+
+// Move is a command that runs two others.
+type Move struct {
+	From DeletePrefix
+	To   Put
+}
+
+func (c Move) Apply(s *Store, tx *raftstate.Tx) (uint64, error) {
+	_, _ = c.From.Apply(s, tx) // It can't fail.
+	return c.To.Apply(s, tx)
 }
 
 var ErrGap = errors.New("the history lacks the revision")
@@ -63,7 +103,7 @@ func eventsAfter(ctx context.Context, r *raftstate.Replica[Store], revision uint
 
 func follow(ctx context.Context, replica *raftstate.Replica[Store], view map[string]string) error {
 	keys := func(s *Store) *raftstate.Map[string, string] { return &s.Keys }
-	for update, err := range replica.Watch(ctx, keys, "web/", "web/\xff") {
+	for update, err := range replica.Watch(ctx, keys, raftstate.Prefix("web/")) {
 		if err != nil {
 			return err
 		}
@@ -78,7 +118,7 @@ func follow(ctx context.Context, replica *raftstate.Replica[Store], view map[str
 	return nil
 }
 
-var stores = raftstate.New[Store]("store", raftstate.Commands{"put": Put{}})
+var stores = raftstate.New[Store]("store", raftstate.Commands{"put": Put{}, "delete": DeletePrefix{}, "move": Move{}})
 
 // inStores runs a test on three servers in virtual time. put returns the event that it causes.
 func inStores(t *testing.T, test func(t *testing.T, replicas []*raftstate.Replica[Store], put func(key string) Event)) {
@@ -103,7 +143,7 @@ func inStores(t *testing.T, test func(t *testing.T, replicas []*raftstate.Replic
 			if err != nil {
 				t.Fatal(err)
 			}
-			return Event{revision, key, fmt.Sprint(puts)}
+			return Event{revision, []Change{{Key: key, Value: fmt.Sprint(puts)}}}
 		})
 	})
 }
@@ -116,7 +156,7 @@ func TestHistory(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			reads++ // Each read resumes on another server.
-			if got, err := eventsAfter(ctx, replicas[reads%3], revision); !errors.Is(err, wantErr) || !slices.Equal(got, want) {
+			if got, err := eventsAfter(ctx, replicas[reads%3], revision); !errors.Is(err, wantErr) || !reflect.DeepEqual(got, want) {
 				t.Fatalf("after %d: got %d events and the error %v, want %d and %v", revision, len(got), err, len(want), wantErr)
 			}
 		}
@@ -144,15 +184,34 @@ func TestHistory(t *testing.T) {
 	})
 }
 
+func TestHistoryHasAllChangesOfACommand(t *testing.T) {
+	inStores(t, func(t *testing.T, replicas []*raftstate.Replica[Store], put func(string) Event) {
+		var want []Change
+		for _, key := range []string{"a/1", "a/2", "a/3", "a/4", "a/5"} {
+			put(key)
+			want = append(want, Change{Key: key, IsDeleted: true})
+		}
+		before := put("other").Revision
+		moved, err := raftstate.Call(t.Context(), replicas[0], Move{DeletePrefix{"a/"}, Put{"b", "all"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		events := []Event{{moved, append(want, Change{Key: "b", Value: "all"})}, put("other")}
+		if got, err := eventsAfter(t.Context(), replicas[1], before); err != nil || !reflect.DeepEqual(got, events) {
+			t.Errorf("got %v and the error %v, want %v", got, err, events)
+		}
+	})
+}
+
 func TestWatchOfAPrefix(t *testing.T) {
 	inStores(t, func(t *testing.T, replicas []*raftstate.Replica[Store], put func(string) Event) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		want, view, ended := map[string]string{"web/a": put("web/a").Value}, map[string]string{}, make(chan error)
+		want, view, ended := map[string]string{"web/a": put("web/a").Changes[0].Value}, map[string]string{}, make(chan error)
 		go func() { ended <- follow(ctx, replicas[1], view) }()
 		synctest.Sleep(time.Second)
 		put("webs")
-		want["web/ü"] = put("web/ü").Value
+		want["web/\xff\x07"] = put("web/\xff\x07").Changes[0].Value
 		if err := <-ended; !errors.Is(err, context.DeadlineExceeded) || !maps.Equal(view, want) {
 			t.Errorf("got %v and the error %v, want %v", view, err, want)
 		}

@@ -1,0 +1,19 @@
+package private
+
+// AttachService tells a *raft.Raft that it runs a service of package raftstate. The node reports
+// what the Service says, and as a leader tells its followers of each commit at once, because their
+// watchers wait for it. Package raft sets the hook.
+var AttachService func(node any, service Service)
+
+// A Service is a replica of package raftstate. Its methods must not block.
+type Service interface {
+	StateVersion() uint64 // the value of Status.StateVersion
+	Gauges() ServiceGauges
+}
+
+// ServiceGauges holds the gauges of one replica.
+type ServiceGauges struct {
+	Service                  string
+	Version                  uint64
+	Timers, Leases, Watchers int
+}
