@@ -28,7 +28,7 @@ type watcher struct {
 func startAudience(c cluster, n, stride int, first, last func(int) string) *audience {
 	a := &audience{watchers: make([]watcher, n), caughtUp: make(chan struct{})}
 	ctx, cancel := context.WithCancel(ctx)
-	watch := c.watches(ctx)
+	watch := c.watches(ctx, onLeader)
 	var starting, running sync.WaitGroup
 	var caughtUp, ended atomic.Int64
 	starting.Add(n)

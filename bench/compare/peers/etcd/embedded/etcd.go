@@ -69,8 +69,8 @@ func (c *etcd) putBatch(keys []string, value string) error {
 
 // watches shares one client, which delivers a prefix ten times as fast as a client for each watcher.
 // It ends them by closing that client, which deadlocks if a thousand watches are canceled at once.
-func (c *etcd) watches(until context.Context) watchFunc {
-	client := v3client.New(c.leader.Server)
+func (c *etcd) watches(until context.Context, on role) watchFunc {
+	client := v3client.New(memberIn(on, c.members, c.leader).Server)
 	context.AfterFunc(until, func() { client.Close() })
 	return func(first, last string, ready func(), got func(time.Duration)) error {
 		options := []clientv3.OpOption{clientv3.WithCreatedNotify()}

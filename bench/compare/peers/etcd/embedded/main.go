@@ -1,8 +1,9 @@
 // Command embedded times raftstate beside an embedded etcd, and prints one table in Markdown.
 //
 // Each system has three members in this process, with its default stores, fsync and loopback TCP.
-// Neither takes snapshots. Callers and watchers use the leader, without a network. The systems take
-// turns, and in each round a system runs all workloads on one new cluster.
+// Neither takes snapshots. Callers and watchers use the leader, without a network, except for the
+// watcher of watch/follower. The systems take turns, and in each round a system runs all workloads on
+// one new cluster.
 package main
 
 import (

@@ -43,7 +43,7 @@ type deaf struct{ cluster }
 func (deaf) put(string, string) error        { return nil }
 func (deaf) putBatch([]string, string) error { return nil }
 
-func (deaf) watches(until context.Context) watchFunc {
+func (deaf) watches(until context.Context, _ role) watchFunc {
 	return func(first, _ string, ready func(), _ func(time.Duration)) error {
 		if first != key(0) {
 			ready()

@@ -75,10 +75,10 @@ func (c *ours) putBatch(keys []string, value string) error {
 	return call(c.leader, putBatch{puts})
 }
 
-func (c *ours) watches(until context.Context) watchFunc {
+func (c *ours) watches(until context.Context, on role) watchFunc {
 	return func(first, last string, ready func(), got func(time.Duration)) error {
 		started := false
-		for update, err := range c.leader.Watch(until, func(s *state) *raftstate.Map[string, string] { return &s.Rows }, first, last) {
+		for update, err := range memberIn(on, c.members, c.leader).Watch(until, func(s *state) *raftstate.Map[string, string] { return &s.Rows }, raftstate.Between(first, last)) {
 			if err != nil {
 				return err
 			}

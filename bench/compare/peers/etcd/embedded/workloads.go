@@ -18,8 +18,17 @@ import (
 type cluster interface {
 	put(key, value string) error
 	putBatch(keys []string, value string) error
-	watches(until context.Context) watchFunc
+	watches(until context.Context, on role) watchFunc
 	close() error
+}
+
+// A role chooses a member of a cluster.
+type role bool
+
+const onLeader, onFollower role = true, false
+
+func memberIn[M comparable](r role, members []M, leader M) M {
+	return members[slices.IndexFunc(members, func(m M) bool { return role(m == leader) == r })]
 }
 
 // A watchFunc follows the keys from first to last until it fails or its context is done. It calls
@@ -56,7 +65,7 @@ func (o options) workloads() []workload {
 				run: func(c cluster) ([]figure, error) { return o.watch(c, n, kind == "prefix") }})
 		}
 	}
-	return append(all, workload{name: "sessions", oursOnly: true, once: true, run: o.sessions})
+	return append(all, workload{name: "watch/follower", run: o.loneWrites}, workload{name: "sessions", oursOnly: true, once: true, run: o.sessions})
 }
 
 var (
@@ -167,4 +176,33 @@ func (o options) watch(c cluster, n int, shared bool) ([]figure, error) {
 		{name: "**changes that those lack, %**", value: 100 * missing / due, fault: true},
 		ended,
 	}, err
+}
+
+// loneWrites times writes from their call on the leader to a watcher on a follower. Each is followed
+// by a pause, so that no later write carries the news of its commit.
+func (o options) loneWrites(c cluster) ([]figure, error) {
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	heard, ended := make(chan time.Duration, 1), make(chan error, 1)
+	go func() {
+		ended <- c.watches(watching, onFollower)(key(0), key(0), func() { heard <- 0 }, func(stamp time.Duration) { heard <- time.Since(epoch) - stamp })
+	}()
+	var latencies []float64
+	for began := time.Now(); ; {
+		select {
+		case took := <-heard:
+			if took > 0 {
+				latencies = append(latencies, 1000*took.Seconds())
+			}
+		case err := <-ended:
+			return nil, err
+		}
+		if len(latencies) > 0 && time.Since(began) > 5*o.time {
+			return []figure{{name: "median, ms", value: quantile(latencies, 0.5)}, {name: "99th percentile, ms", value: quantile(latencies, 0.99)}}, nil
+		}
+		time.Sleep(5*time.Millisecond + rand.N(5*time.Millisecond))
+		if err := c.put(key(0), value(time.Since(epoch))); err != nil {
+			return nil, err
+		}
+	}
 }
