@@ -12,3 +12,8 @@ func lock(name string, _ error) (unlock func() error, err error) {
 	}
 	return f.Close, nil
 }
+
+// lockShared does nothing, for the same reason.
+func lockShared(string, error) (unlock func() error, err error) {
+	return func() error { return nil }, nil
+}
