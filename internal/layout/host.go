@@ -22,6 +22,15 @@ const MaxGroupName = 80
 // groups share.
 func SharedLog(dir string) string { return filepath.Join(dir, "shared") }
 
+// IsHostDir reports whether dir is the data directory of a raftgroups.Host rather than of a single
+// server. Both may have a log subdirectory, but only a single server has a snapshots directory
+// directly in dir.
+func IsHostDir(dir string) bool {
+	_, logErr := os.Stat(SharedLog(dir))
+	_, snapshotsErr := os.Stat(filepath.Join(dir, "snapshots"))
+	return logErr == nil && snapshotsErr != nil
+}
+
 // GroupDir returns the path, within a host's directory, under which one Raft group keeps its
 // snapshots; see [EscapeGroup]. Newer versions of Windows allow some names of devices, so a
 // directory with such a name is used if it exists.
