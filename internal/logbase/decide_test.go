@@ -198,6 +198,29 @@ func TestDecide(t *testing.T) {
 	}
 }
 
+func TestOldest(t *testing.T) {
+	for _, r := range []row{
+		{"", "the log is whole", "", "new 7@1, old 3@1", "1-9@1", "", "none"},
+		{"", "the log has the older one's entry", "", "new 7@1, old 3@1", "2-9@1", "", "old"},
+		{"", "the log begins right after it", "", "new 7@1, middle 5@1, old 3@1", "4-9@1", "", "old"},
+		{"", "the log begins later", "", "new 7@1, middle 5@1, old 3@1", "5-9@1", "", "middle"},
+		{"", "the log ends before the newer one", "", "new 7@1, old 3@1", "1-5@1", "", "new"},
+		{"", "the log contradicts the newer one", "", "new 7@2, old 3@1", "1-9@1", "", "new"},
+		{"", "the log contradicts the older one", "", "new 7@2, old 3@1", "2-9@2", "", "new"},
+		{"", "the older one was refused", "x, refused x", "new 7@1, x 3@1", "2-9@1", "", "new"},
+		{"", "the older one is unfinished", "", "new 7@1, old 3@1 unfinished", "2-9@1", "", "new"},
+		{"", "the older one is damaged", "", "new 7@1, old 3@1 damaged", "2-9@1", "", "old"},
+	} {
+		f, got := r.facts(t), "none"
+		if oldest := Oldest(f, Decide(f).Use); oldest != nil {
+			got = oldest.ID
+		}
+		if got != r.want {
+			t.Errorf("%s: %s, want %s", r.name, got, r.want)
+		}
+	}
+}
+
 // Each row names the snapshot that the server goes on from, and the record that it gets.
 func TestAfter(t *testing.T) {
 	for _, r := range []row{

@@ -77,4 +77,6 @@
 // A server that goes on drops the other strays; see [Facts.After]. Two judgements are the caller's,
 // since they need no record: a start takes a snapshot from a term above its own for damaged, and a
 // DurableFSM skips a restore that it does not need (R27).
+//
+// A replay of the log begins further back than a start, with the snapshot that [Oldest] chooses.
 package logbase
