@@ -5,7 +5,7 @@
 // returns the current state, and [Replica.Watch] follows its changes. A command is a transaction,
 // and can set a timer with [Tx.After] or [Tx.Lease]. The package does the encoding, locking,
 // snapshots, digests and retries. Package [github.com/hashicorp/raft/raftstate/statetest] tests a
-// service.
+// service, and [Machine.Replay] shows what each command in a server's log did.
 //
 // The state must fit in memory. For a state in a database, implement [raft.DurableFSM] instead.
 //

@@ -1,0 +1,189 @@
+package raftstate
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"reflect"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftstate/internal/btree"
+)
+
+// A Step is a command in a server's log, with its outcome. The first Step of [Machine.Replay] is
+// the state before all commands, and has only Index, State and MaybeUncommitted. All values are
+// copies, which the caller may keep and change.
+type Step[S any] struct {
+	Index   uint64    // The command's [Tx.Index].
+	Time    time.Time // The command's [Tx.Time].
+	Command any       // A value of one of the types that were passed to [New].
+	ByTimer bool      // A timer or a lease ran the command, and no caller.
+
+	// Result and Err are what [Call] returns. Result is nil if Err is not.
+	Result any
+	Err    error
+
+	// Repeated says that the command did not run, because the entry repeats an earlier call, or a
+	// key of [CallOnce]. Result and Err are then those of the first time. If the servers had no
+	// record of that, or could not rule a repetition out, Err says so, and is no [ErrRejected].
+	Repeated bool
+
+	// MaybeUncommitted says that the server's files do not show that the entry was committed. If it
+	// was not, no caller got this result, and a later leader may have replaced the entry. All later
+	// steps are marked too. A recovery from this server keeps them.
+	MaybeUncommitted bool
+
+	State S // The state after the command.
+}
+
+// Replay runs the log of a stopped server again, and needs no cluster. dir is the server's
+// directory, or a copy that was made while the server was stopped. For a group of package
+// raftgroups, it is groups/NAME within the host's directory. Replay changes no file, and no server
+// can start on the directory during the loop.
+//
+// The first step has the state of the oldest snapshot from which the log continues, or the empty
+// state if the log is whole. A step follows for each call, and for each timer that ran its command.
+// Other entries, such as the steps of a lease, change no State, and are left out. Replay holds one
+// state at a time. Like a start, it ignores a last write that a crash has torn.
+//
+// An error ends the loop. Replay fails if the directory is in use, is of another service, needs a
+// newer version of this one, or has a damaged file that Replay needs. It reads only the stores that
+// [Machine.Open] and a host use by default. If a command panics, the error has the stack, and comes
+// with that command's step, whose State is the one before the command.
+func (m *Machine[S]) Replay(dir string) iter.Seq2[Step[S], error] {
+	return func(yield func(Step[S], error) bool) {
+		r := replay[S]{machine: m, owner: btree.NewOwner()}
+		if err := r.run(dir, yield); err != nil {
+			yield(r.failed, fmt.Errorf("raftstate: replaying %s: %w", dir, vfs.WithUnreadableAdvice(err)))
+		}
+	}
+}
+
+// A replay applies a stored log as an fsm does, but has no readers, and fires no timers.
+type replay[S any] struct {
+	machine    *Machine[S]
+	replicated image[S]
+	owner      btree.Owner
+	applier    entryApplier[S] // It is here to save its allocation.
+	failed     Step[S]         // The step whose command has panicked, if any.
+}
+
+// run yields the steps of the server in dir, until yield returns false or there is an error.
+func (r *replay[S]) run(dir string, yield func(Step[S], error) bool) error {
+	files, err := openServerFiles(dir)
+	if err != nil {
+		return err
+	}
+	defer files.close()
+	history, err := private.FindHistory(files.log, files.log, files.snapshots, r.machine.newestVersion, r.restore)
+	if err != nil {
+		return err
+	}
+	if history.Last == 0 {
+		return errors.New("the server has neither entries nor a snapshot: use the directory of a server that has joined its cluster")
+	}
+	first := Step[S]{Index: history.After, MaybeUncommitted: history.After > history.Committed, State: r.state()}
+	if !yield(first, nil) {
+		return nil
+	}
+	readErr := raft.ReadLogs(files.log, history.After+1, history.Last, func(l *raft.Log) bool {
+		var step Step[S]
+		step, err = r.apply(l)
+		step.MaybeUncommitted = l.Index > history.Committed
+		if err != nil {
+			r.failed, err = step, fmt.Errorf("entry %d: %w", l.Index, err)
+			return false
+		}
+		return step.Command == nil || yield(step, nil)
+	})
+	return cmp.Or(err, readErr)
+}
+
+// restore replaces the replicated data with that of a snapshot, unless it fails.
+func (r *replay[S]) restore(snapshot io.Reader) error {
+	replicated, err := r.machine.readSnapshot(snapshot)
+	if err == nil {
+		r.replicated = replicated
+	}
+	return err
+}
+
+// state returns a copy of the current state.
+func (r *replay[S]) state() S { return deepCopy(r.machine.stateCodec, r.replicated.State) }
+
+// apply applies a log entry, and returns its step. The step has no command if the entry is no call,
+// and has run no command of a timer.
+func (r *replay[S]) apply(l *raft.Log) (step Step[S], err error) {
+	if l.Type != raft.LogCommand {
+		return step, nil
+	}
+	if !bytes.HasPrefix(l.Data, r.machine.entryPrefix) {
+		if r.replicated.Index > 0 { // The servers have ignored it too; see fsm.handleForeignEntry.
+			return step, nil
+		}
+		return step, fmt.Errorf("it is not of the service %q, but begins with %#.40q: use a directory of this service, "+
+			"whose log store does not encrypt or otherwise change the entries", r.machine.service, l.Data)
+	}
+	a, e := &r.applier, &r.applier.entry
+	*a = entryApplier[S]{machine: r.machine, replicated: r.replicated, index: l.Index, appendedAt: l.AppendedAt}
+	if err := r.machine.decodeEntry(l.Data, e); err != nil {
+		return step, err
+	}
+	// The command may change its own slices, so it is copied before it runs.
+	step = Step[S]{Index: l.Index, Time: l.AppendedAt.UTC(), Command: copyAsAny(e.command.inputCodec, e.input), ByTimer: e.Timer != ""}
+	response, panicErr := a.apply()
+	if panicErr != nil {
+		step.State = r.state()
+		return step, fmt.Errorf("the command %q has panicked: %v\n\n%s", panicErr.command, panicErr.value, panicErr.stack)
+	}
+	a.writeTables(r.owner)
+	r.replicated = a.replicated
+	switch response := response.(type) {
+	case nil:
+		return Step[S]{}, nil
+	case refusal:
+		step.Repeated, step.Err = true, errors.New("raftstate: the command did not run: "+string(response))
+	case *outcome:
+		step.Repeated = isRepetition(a, response)
+		if response.Rejected {
+			step.Err = &rejection{response.Reason.Names, response.Reason.Text}
+			break
+		}
+		result := reflect.New(e.command.resultCodec.typ).Elem()
+		if err := decode([]byte(response.Value), e.command.resultCodec, result); err != nil {
+			return Step[S]{}, fmt.Errorf("the recorded result of the command %q is unreadable: %w", e.command.name, err)
+		}
+		step.Result = result.Interface()
+	}
+	step.State = r.state()
+	return step, nil
+}
+
+// isRepetition reports whether the outcome of an applied entry is the record of an earlier call, in
+// its session or under its key.
+func isRepetition[S any](a *entryApplier[S], result *outcome) bool {
+	switch {
+	case a.entry.Timer != "":
+		return false
+	case a.newOutcome == nil:
+		return true
+	case a.entry.Key == "" || a.newKeyRecord != nil:
+		return false
+	}
+	// The key is known. The outcome is another if the key belongs to another command.
+	return result == &a.replicated.Keys.tree.Get(a.entry.Key).Outcome
+}
+
+// copyAsAny returns a deep copy of v, whose type is described by c.
+func copyAsAny(c *codec, v reflect.Value) any {
+	if c.copiesByAssignment {
+		return v.Interface()
+	}
+	return deepCopyReflected(c, v).Interface()
+}
