@@ -107,18 +107,20 @@ func (f watchedFSM) Restore(r io.ReadCloser) error {
 }
 
 func (c *clockLab) start(i int, m *Machine[bank]) error {
-	conf := raft.DefaultConfig()
-	conf.TrailingLogs, conf.Version = 5, m.Version()
+	return c.servers.Start(i, func(config raftnode.Config) (*Replica[bank], error) { return c.open(i, m, config) })
+}
+
+func (c *clockLab) open(i int, m *Machine[bank], config raftnode.Config) (*Replica[bank], error) {
+	config.Raft, config.Logger = raft.DefaultConfig(), discard
+	config.Raft.TrailingLogs, config.Raft.Version = 5, m.Version()
 	c.life(i, func(l *life) { l.restored, l.connected = time.Now(), time.Now() })
 	r, err := m.start(hclog.NewNullLogger(), func(f raft.FSM) (*raftnode.Node, error) {
 		watched := watchedFSM{f.(*fsm[bank]), c, i}
 		watched.schedule.wallClock = func(now time.Time) time.Time { return now.Add(c.life(i, nil).skew) }
-		return raftnode.Open(raftnode.Config{
-			ID: c.addresses[i], Join: c.addresses, Transport: c.network.Join(c.address(i)), Store: c.stores[i], Raft: conf, Logger: discard,
-		}, watched)
+		return raftnode.Open(config, watched)
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	private.WatchAppends(r.Node.Raft, func(entries []*raft.Log, firstNew uint64) {
 		copies := make([]*raft.Log, len(entries))
@@ -127,8 +129,7 @@ func (c *clockLab) start(i int, m *Machine[bank]) error {
 		}
 		r.recordArrivals(copies, firstNew)
 	})
-	c.replicas[i].Store(r)
-	return nil
+	return r, nil
 }
 
 // checkEntry checks that a committed entry fires no timer twice, early or out of order.
@@ -253,7 +254,7 @@ func (c *clockLab) fault() {
 		_ = c.at(i).Node.Snapshot().Error()      // There may be nothing new.
 		_, _ = Call(ctx, c.at(i), note{"first"}) // A server may be old.
 	default:
-		_ = c.at(i).Node.HaveLeadershipTransferred(ctx, raft.ServerID(c.addresses[i])) // The server may lead.
+		_ = c.at(i).Node.HaveLeadershipTransferred(ctx, raft.ServerID(c.address(i))) // The server may lead.
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftstate/internal/servers"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -195,45 +196,37 @@ func (b *logBuffer) String() string {
 	return b.text.String()
 }
 
-// A cluster is a set of servers in virtual time, whose stores outlast them.
+// A cluster is what a statetest.Cluster is, for the tests inside this package, which cannot import
+// that one. It has any size, and more ways to go wrong.
 type cluster[S any] struct {
-	t         *testing.T
-	machine   *Machine[S] // The binary of the next start.
-	network   *rafttest.Network
-	addresses []string
-	stores    []raftnode.Store
-	replicas  []atomic.Pointer[Replica[S]]
-	timeout   time.Duration // If it is not 0, it replaces Raft's timeouts at the next start.
-	log       logBuffer     // The errors and warnings of all servers.
+	t        *testing.T
+	machine  *Machine[S] // The binary of the next start.
+	servers  *servers.Set[Replica[S]]
+	network  *rafttest.Network
+	replicas []atomic.Pointer[Replica[S]]
+	timeout  time.Duration // If it is not 0, it replaces Raft's timeouts at the next start.
+	log      logBuffer     // The errors and warnings of all servers.
 }
 
 // runCluster runs a test on a cluster that has elected a leader.
 func runCluster[S any](t *testing.T, m *Machine[S], size int, test func(*testing.T, *cluster[S])) {
 	rafttest.Synctest(t, func(t *testing.T) {
-		c := &cluster[S]{t: t, machine: m, network: rafttest.NewNetwork(1), replicas: make([]atomic.Pointer[Replica[S]], size)}
-		for i := range size {
-			c.addresses = append(c.addresses, fmt.Sprint("s", i))
-			c.stores = append(c.stores, raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()})
-		}
+		c := &cluster[S]{t: t, machine: m}
+		logger := slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c.servers = servers.New(size, logger, func(r *Replica[S]) *raftnode.Node { return r.Node })
+		c.network, c.replicas = c.servers.Network, c.servers.Replicas
+		defer c.servers.Close()
 		for i := range size {
 			c.start(i)
 		}
-		defer time.Sleep(time.Minute) // Requests that the network holds run out.
-		defer func() {
-			for i := range size {
-				c.kill(i)
-			}
-		}()
 		c.read(0)
 		test(t, c)
 	})
 }
 
-func (c *cluster[S]) at(i int) *Replica[S] { return c.replicas[i%len(c.replicas)].Load() }
+func (c *cluster[S]) at(i int) *Replica[S] { return c.servers.At(i) }
 
-func (c *cluster[S]) address(i int) raft.ServerAddress {
-	return raft.ServerAddress(c.addresses[i%len(c.addresses)])
-}
+func (c *cluster[S]) address(i int) raft.ServerAddress { return c.servers.Address(i) }
 
 func (c *cluster[S]) start(i int) {
 	c.t.Helper()
@@ -242,16 +235,13 @@ func (c *cluster[S]) start(i int) {
 	if c.timeout > 0 {
 		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = c.timeout, c.timeout, c.timeout
 	}
-	r, err := c.machine.Open(raftnode.Config{
-		ID: c.addresses[i], Join: c.addresses, Transport: c.network.Join(c.address(i)), Store: c.stores[i], Raft: conf,
-		Logger: slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelWarn})),
-	})
-	must(c.t, err)
-	c.replicas[i].Store(r)
+	must(c.t, c.servers.Start(i, func(config raftnode.Config) (*Replica[S], error) {
+		config.Raft = conf
+		return c.machine.Open(config)
+	}))
 }
 
-// kill stops a server without a transfer of its leadership.
-func (c *cluster[S]) kill(i int) { must(c.t, c.at(i).Node.Raft.Shutdown().Error()) }
+func (c *cluster[S]) kill(i int) { c.servers.Kill(i) }
 
 func (c *cluster[S]) restart(i int) { c.kill(i); c.start(i) }
 
@@ -275,7 +265,7 @@ func (c *cluster[S]) leader(i int) int {
 	for {
 		c.read(i)
 		if address, _ := c.at(i).Node.LeaderWithID(); address != "" {
-			return slices.Index(c.addresses, string(address))
+			return c.servers.Index(address)
 		}
 	}
 }

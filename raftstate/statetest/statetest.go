@@ -1,4 +1,5 @@
-// Package statetest tests a service that is built on package raftstate.
+// Package statetest tests a service that is built on package raftstate. [Check] tries its commands
+// at random, and [Run] gives a test a cluster in virtual time.
 package statetest
 
 import (

@@ -7,13 +7,12 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
-	"github.com/hashicorp/raft/testing/rafttest"
+	"github.com/hashicorp/raft/raftstate/internal/servers"
 )
 
 // A board is the state of some version.
@@ -51,14 +50,13 @@ func build[S board](handle handler[S], versions ...raftstate.Commands) binary {
 	}
 }
 
-// A cluster is three servers and their clients, in virtual time.
+// A cluster is three servers and their clients, in virtual time. Unlike those of a
+// statetest.Cluster, the servers have different types of state, and a story may expect a halt.
 type cluster struct {
 	ctx        context.Context // The first failure ends the context, and is its cause.
 	fail       context.CancelCauseFunc
 	goroutines sync.WaitGroup
-	network    *rafttest.Network
-	stores     [3]raftnode.Store
-	servers    [3]atomic.Pointer[server]
+	servers    *servers.Set[server]
 	latest     binary // The binary that was started last.
 	load
 }
@@ -68,22 +66,23 @@ type cluster struct {
 func run(ctx context.Context, story func(*cluster)) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	c := &cluster{network: rafttest.NewNetwork(1), scores: map[string]uint64{}}
+	c := &cluster{scores: map[string]uint64{}}
+	c.servers = servers.New(3, slog.New(slog.DiscardHandler), func(s *server) *raftnode.Node { return s.node })
 	c.ctx, c.fail = context.WithCancelCause(ctx)
-	c.network.SetLatency(time.Millisecond, 5*time.Millisecond)
+	c.servers.Network.SetLatency(time.Millisecond, 5*time.Millisecond)
 	c.goroutines.Go(func() {
 		story(c)
 		c.compare()
 		c.stopClients()
 		c.snapshot()
-		c.stores[0].Snapshots = raft.NewInmemSnapshotStore() // This server replays the whole log.
+		c.servers.Stores[0].Snapshots = raft.NewInmemSnapshotStore() // This server replays the whole log.
 		c.rollOut(c.latest)
 		c.checkWrites()
 		c.fail(errPassed)
 	})
 	c.goroutines.Wait()
 	c.clients.Wait()
-	time.Sleep(time.Minute) // The requests that the network holds run out.
+	c.servers.Close()
 	if err := context.Cause(c.ctx); err != errPassed {
 		return err
 	}
@@ -113,8 +112,7 @@ func (c *cluster) expect(err, want error) {
 
 // found starts the servers and the clients.
 func (c *cluster) found(b binary) {
-	for i := range c.servers {
-		c.stores[i] = raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}
+	for i := range c.servers.Replicas {
 		c.start(i, b)
 	}
 	c.startClients()
@@ -123,13 +121,8 @@ func (c *cluster) found(b binary) {
 
 // start starts server i, which runs until it is restarted or the story ends.
 func (c *cluster) start(i int, b binary) {
-	names := []string{"a", "b", "c"}
-	s, err := b(raftnode.Config{
-		ID: names[i], Join: names, Transport: c.network.Join(raft.ServerAddress(names[i])),
-		Store: c.stores[i], Logger: slog.New(slog.DiscardHandler),
-	})
-	c.must(err)
-	c.servers[i].Store(s)
+	c.must(c.servers.Start(i, b))
+	s := c.servers.At(i)
 	c.latest = b
 	c.goroutines.Go(func() {
 		select {
@@ -137,39 +130,39 @@ func (c *cluster) start(i int, b binary) {
 		case <-s.node.Done():
 		}
 		if err := s.node.Err(); err != nil {
-			c.fail(fmt.Errorf("the server %s has halted: %w", names[i], err))
+			c.fail(fmt.Errorf("server %d has halted: %w", i, err))
 		}
 		_ = s.node.Shutdown(context.Background()) // The story has no more use for the server.
 	})
 }
 
 func (c *cluster) restart(i int, b binary) {
-	c.must(c.servers[i].Load().node.Shutdown(c.ctx))
+	c.must(c.servers.At(i).node.Shutdown(c.ctx))
 	time.Sleep(time.Second)
 	c.start(i, b)
 	c.compare()
 }
 
 func (c *cluster) rollOut(b binary) {
-	for i := range c.servers {
+	for i := range c.servers.Replicas {
 		c.restart(i, b)
 	}
 }
 
 func (c *cluster) snapshot() {
-	for i := range c.servers {
-		c.must(c.servers[i].Load().node.Snapshot().Error())
+	for i := range c.servers.Replicas {
+		c.must(c.servers.At(i).node.Snapshot().Error())
 	}
 }
 
 // compare lets all servers work for a while, and then compares their digests.
 func (c *cluster) compare() {
-	for i := range c.servers {
-		_, err := c.servers[i].Load().read(c.ctx)
+	for i := range c.servers.Replicas {
+		_, err := c.servers.At(i).read(c.ctx)
 		c.must(err)
 	}
 	time.Sleep(2 * time.Second)
-	result, err := c.servers[0].Load().node.CompareStates(c.ctx)
+	result, err := c.servers.At(0).node.CompareStates(c.ctx)
 	c.must(err)
 	if len(result.Missing) > 0 {
 		c.failf("servers were not compared: %v", result.Missing)
@@ -180,7 +173,7 @@ func (c *cluster) compare() {
 }
 
 func replica[S any](c *cluster, i int) *raftstate.Replica[S] {
-	return c.servers[i].Load().replica.(*raftstate.Replica[S])
+	return c.servers.At(i).replica.(*raftstate.Replica[S])
 }
 
 // call calls a command on the server that is upgraded first.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
@@ -14,9 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
-	"github.com/hashicorp/raft/testing/rafttest"
+	"github.com/hashicorp/raft/raftstate/statetest"
 )
 
 type Store struct {
@@ -122,28 +120,12 @@ var stores = raftstate.New[Store]("store", raftstate.Commands{"put": Put{}, "del
 
 // inStores runs a test on three servers in virtual time. put returns the event that it causes.
 func inStores(t *testing.T, test func(t *testing.T, replicas []*raftstate.Replica[Store], put func(key string) Event)) {
-	rafttest.Synctest(t, func(t *testing.T) {
-		var network rafttest.StreamNetwork
-		var replicas []*raftstate.Replica[Store]
-		names, puts := []string{"a", "b", "c"}, 0
-		for _, name := range names {
-			r, err := stores.Open(raftnode.Config{
-				Transport: network.Transport(name), Join: names, Logger: slog.New(slog.DiscardHandler),
-				Store: raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = r.Node.Shutdown(context.Background()) })
-			replicas = append(replicas, r)
-		}
-		test(t, replicas, func(key string) Event {
+	statetest.Run(t, stores, func(t *testing.T, c *statetest.Cluster[Store]) {
+		puts := 0
+		test(t, []*raftstate.Replica[Store]{c.Replica(0), c.Replica(1), c.Replica(2)}, func(key string) Event {
 			puts++
-			revision, err := raftstate.Call(t.Context(), replicas[0], Put{key, fmt.Sprint(puts)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return Event{revision, []Change{{Key: key, Value: fmt.Sprint(puts)}}}
+			value := fmt.Sprint(puts)
+			return Event{c.Call(0, Put{key, value}), []Change{{Key: key, Value: value}}}
 		})
 	})
 }

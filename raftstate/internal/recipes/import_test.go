@@ -69,7 +69,7 @@ func importService(c *cluster) {
 	c.rollOut(build(handleAdd[MergedBoard, MergedAdd], raftstate.Commands{"add": MergedAdd{}}, raftstate.Commands{"import": Import{}}))
 	c.must(importRows(c.ctx, replica[MergedBoard](c, 0), "east", rows[:150]))
 	var importers sync.WaitGroup
-	for i := range c.servers {
+	for i := range c.servers.Replicas {
 		importers.Go(func() { c.must(importRows(c.ctx, replica[MergedBoard](c, i), "east", rows)) })
 	}
 	importers.Wait()

@@ -72,7 +72,7 @@ func (c *cluster) credit(name string, points uint32) {
 // send sends a request to the nth server, and to the next one only if that server is down.
 func (c *cluster) send(n int, w write) (uint64, error) {
 	c.must(c.ctx.Err())
-	s := c.servers[n%len(c.servers)].Load()
+	s := c.servers.At(n)
 	receipt, err := s.add(c.ctx, w.key, w.request)
 	if errors.Is(err, raft.ErrRaftShutdown) {
 		time.Sleep(10 * time.Millisecond)
@@ -94,8 +94,8 @@ func (c *cluster) checkWrites() {
 	for n, w := range c.writes {
 		c.repeat(n, w)
 	}
-	for i := range c.servers {
-		s, err := c.servers[i].Load().read(c.ctx)
+	for i := range c.servers.Replicas {
+		s, err := c.servers.At(i).read(c.ctx)
 		c.must(err)
 		for name, want := range c.scores {
 			if got := s.score(name); got != want {

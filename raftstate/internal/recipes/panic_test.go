@@ -43,7 +43,7 @@ func fixPanic[C raftstate.Command[Board, struct{}]](c *cluster) {
 	next := build(handleAdd[Board, Add], raftstate.Commands{"add": Add{}, "divide": byZero}, raftstate.Commands{"activate-1": Activate{}})
 	c.found(build(handleAdd[Board, Add], raftstate.Commands{"add": Add{}, "divide": Divide{}}))
 	c.expect(call(c, Divide{}), raft.ErrNoEffect)
-	for i := range c.servers {
+	for i := range c.servers.Replicas {
 		c.restart(i, next)
 		c.expect(call[Board, struct{}](c, byZero), raft.ErrNoEffect)
 		c.compare()
