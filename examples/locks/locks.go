@@ -31,23 +31,51 @@ func (c Enqueue) Apply(s *State, tx *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// Leave releases a session's lock, or gives up its place in the queue.
+// Withdraw gives up a session's place in the queue of a lock. If the session holds the lock by now,
+// it keeps it, and gets the lease with the token that releases it.
+type Withdraw struct {
+	Lock    string
+	Session uint64
+}
+
+func (c Withdraw) Apply(s *State, tx *raftstate.Tx) (lease Lease, err error) {
+	claim, err := s.claimOf(c.Session, c.Lock)
+	if err != nil {
+		return Lease{}, err
+	}
+	if claim.Token != 0 {
+		lease, _ = s.Leases.Get(c.Lock)
+	} else {
+		s.dropClaim(tx, c.Session, c.Lock, claim)
+	}
+	return lease, nil
+}
+
+// Leave is like Withdraw, but also releases the lock, so a late one would end the session's next
+// hold. Only servers of version 1 propose it, and it stays for their logs.
 type Leave struct {
 	Lock    string
 	Session uint64
 }
 
 func (c Leave) Apply(s *State, tx *raftstate.Tx) (none, error) {
-	session, ok := s.Sessions.Get(c.Session)
-	if !ok {
-		return none{}, errNoSession
+	claim, err := s.claimOf(c.Session, c.Lock)
+	if err == nil {
+		s.dropClaim(tx, c.Session, c.Lock, claim)
 	}
-	claim, ok := session.Claims.Get(c.Lock)
+	return none{}, err
+}
+
+func (s *State) claimOf(id uint64, lock string) (Claim, error) {
+	session, ok := s.Sessions.Get(id)
 	if !ok {
-		return none{}, errNoClaim
+		return Claim{}, errNoSession
 	}
-	s.dropClaim(tx, c.Session, c.Lock, claim)
-	return none{}, nil
+	claim, ok := session.Claims.Get(lock)
+	if !ok {
+		return Claim{}, errNoClaim
+	}
+	return claim, nil
 }
 
 func (s *State) dropClaim(tx *raftstate.Tx, id uint64, lock string, claim Claim) {

@@ -7,21 +7,19 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
 	"github.com/hashicorp/raft/raftstate/statetest"
-	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 func TestCommands(t *testing.T) {
@@ -37,15 +35,32 @@ func TestCommands(t *testing.T) {
 		session, _ := s.Sessions.Get(id)
 		for lock := range session.Claims.All() {
 			if rng.IntN(4) == 0 {
-				return Leave{lock, id}
+				return []any{Leave{lock, id}, Withdraw{lock, id}}[rng.IntN(2)]
 			}
 		}
 		commands := []any{
 			Acquire{name, "ann", ttl}, Renew{name, token, ttl}, Release{name, token}, Upgrade{},
 			Open{"bob", ttl}, Open{"cy", ttl}, KeepAlive{id}, Close{id},
 			Enqueue{name, id}, Enqueue{name, id}, Enqueue{name, id}, Leave{name, id}, Put{name, "v", id}, Delete{name},
+			Upgrade2{}, Withdraw{name, id},
 		}
 		return commands[rng.IntN(len(commands))]
+	})
+}
+
+// docs/guides/raftstate.md shows this test.
+func TestLease(t *testing.T) {
+	statetest.Run(t, machine, func(t *testing.T, c *statetest.Cluster[State]) {
+		session := c.Call(0, Open{Owner: "ann", TTL: 10 * time.Second})
+		c.Kill(1)
+		c.Kill(2)
+		time.Sleep(time.Minute)
+		c.Restart(1)
+		c.Call(1, KeepAlive{session.ID}) // The outage has not ended the session.
+		time.Sleep(11 * time.Second)
+		if s := c.Read(0); s.Sessions.Len() != 0 {
+			t.Error("a silent session has outlasted its lease")
+		}
 	})
 }
 
@@ -89,11 +104,11 @@ func checkInvariants(t *testing.T, s State) {
 
 var names = []string{"a", "b", "c"}
 
-// A service is three servers on a network in memory. Each request goes to the next one.
+// A service is three servers with their handlers. Each request goes to the next one.
 type service struct {
 	*testing.T
-	network  rafttest.StreamNetwork
-	replicas []*raftstate.Replica[State]
+	cluster  *statetest.Cluster[State]
+	isSilent [3]atomic.Bool // The server sends its clients nothing more, as if it were paused.
 	client   *http.Client
 	stop     context.CancelFunc
 	requests int
@@ -101,25 +116,36 @@ type service struct {
 
 // inService runs a test in virtual time.
 func inService(t *testing.T, test func(*service)) {
-	rafttest.Synctest(t, func(t *testing.T) {
+	statetest.Run(t, machine, func(t *testing.T, c *statetest.Cluster[State]) {
 		stopping, stop := context.WithCancel(t.Context())
-		s, hosts := &service{T: t, stop: stop}, http.NewServeMux()
-		for _, name := range names {
-			replica, err := machine.Open(raftnode.Config{
-				Transport: s.network.Transport(name), Join: names, Logger: slog.New(slog.DiscardHandler),
-				Store: raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
-			})
-			must(t, err)
-			t.Cleanup(func() { _ = replica.Node.Shutdown(context.Background()) })
-			s.replicas = append(s.replicas, replica)
-			hosts.Handle(name+"/", routes(stopping, replica, "secret"))
-		}
-		s.client = httptest.NewTestServer(t, hosts).Client()
-		_, err := s.replicas[0].Read(t.Context())
-		must(t, err)
+		s := &service{T: t, cluster: c, stop: stop}
+		s.client = httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			i := slices.Index(names, r.Host)
+			if !s.isSilent[i].Load() {
+				routes(stopping, c.Replica(i), "secret").ServeHTTP(silencer{w, &s.isSilent[i]}, r)
+			}
+			if s.isSilent[i].Load() {
+				<-r.Context().Done()
+			}
+		})).Client()
 		test(s)
 	})
 }
+
+// A silencer drops what a silent server writes.
+type silencer struct {
+	http.ResponseWriter
+	isSilent *atomic.Bool
+}
+
+func (s silencer) Write(p []byte) (int, error) {
+	if s.isSilent.Load() {
+		return len(p), nil
+	}
+	return s.ResponseWriter.Write(p)
+}
+
+func (s silencer) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -259,12 +285,13 @@ func TestBadRequests(t *testing.T) {
 			"PUT /keys/k?session=4; v":    "400 bad request: the query",
 			"POST /locks/" + strings.Repeat("n", maxName+1) + "?ttl=1s": "400 bad request: a name",
 			"GET /raft/backup": "403 ",
-			"PUT /keys/k " + strings.Repeat("v", maxText+1): "400 bad request: text",
+			"PUT /keys/k " + strings.Repeat("v", maxText+1):           "400 bad request: the body",
+			"POST /sessions?ttl=1s " + strings.Repeat("v", maxText+1): "400 bad request: the body",
 		} {
 			s.expect(s.start("%s", line), want)
 		}
-		if state, err := s.replicas[0].Read(s.Context()); err != nil || state.Keys.Len()+state.Leases.Len()+state.Sessions.Len() > 0 {
-			s.Errorf("got the state %v and the error %v", state, err)
+		if state := s.cluster.Read(0); state.Keys.Len()+state.Leases.Len()+state.Sessions.Len() > 0 {
+			s.Errorf("got the state %v", state)
 		}
 	})
 }
@@ -278,13 +305,13 @@ func TestSessionsWaitTheirTurn(t *testing.T) {
 		s.start(ask, second)
 		lasts, seconds := s.start(ask, last), s.start(ask, second) // A repetition keeps the place.
 
-		s.expect(s.start(leave, impatient), "200")
+		s.expect(s.start(leave, impatient), `200 {"Owner":"","Token":0}`)
 		s.expect(impatients, "409 the session neither holds")
 		s.expect(silents, "404 the session has ended")
 		token := s.expect(firsts, `200 {"Owner":"first"`)
 		s.expect(s.start(ask, first), fmt.Sprintf(`"Token":%d,`, token))
 		s.expect(s.start("PUT /locks/door?token=%d&ttl=1s", token), "409 a session holds")
-		s.expect(s.start(leave, first), "200")
+		s.expect(s.start("DELETE /locks/door?token=%d", token), "200")
 		next := s.expect(seconds, `200 {"Owner":"second"`)
 		if len(lasts) > 0 {
 			s.Errorf("the last session has got %q too early", <-lasts)
@@ -292,6 +319,72 @@ func TestSessionsWaitTheirTurn(t *testing.T) {
 		s.expect(s.start("DELETE /sessions/%d", second), "200")
 		if final := s.expect(lasts, `200 {"Owner":"last"`); plain >= token || token >= next || next >= final {
 			s.Errorf("the tokens %d, %d, %d and %d do not rise", plain, token, next, final)
+		}
+	})
+}
+
+func TestOnlyItsTokenReleasesALock(t *testing.T) {
+	inService(t, func(s *service) {
+		id := s.open("ann", "1m")
+		former := s.expect(s.start("POST /locks/door?session=%d", id), "200")
+		s.expect(s.start("DELETE /locks/door?token=%d", former), "200")
+		held := fmt.Sprintf(`200 {"Owner":"ann","Token":%d,`, s.expect(s.start("POST /locks/door?session=%d", id), "200"))
+		s.expect(s.start("DELETE /locks/door?token=%d", former), "409 the token does not hold")
+		s.expect(s.start("DELETE /locks/door?session=%d", id), held)
+		s.expect(s.start("GET /locks/door"), held)
+	})
+}
+
+func TestNamesAreTakenAsTheyAre(t *testing.T) {
+	inService(t, func(s *service) {
+		all := []string{"a", "/a", "//a", "a/", "a//b", "a/b", "./a", "/./a", "b/../a", "..", "/", "service/web/leader"}
+		for _, name := range all {
+			s.expect(s.start("PUT /keys/%s %[1]s", name), "200")
+			s.expect(s.start("POST /locks/%s?ttl=1m&owner=%[1]s", name), "200")
+		}
+		state := s.cluster.Read(0)
+		for _, name := range all {
+			key, _ := state.Keys.Get(name)
+			if lease, _ := state.Leases.Get(name); key.Value != name || lease.Owner != name {
+				s.Errorf("%q has the key %v and the lease %v", name, key, lease)
+			}
+		}
+		s.expect(s.watch("/watch/keys///"), `"Changes":{"//a":{"Value":"//a"}}}]`)
+
+		s.cluster.Call(0, Acquire{"old\xff\x07", "ann", time.Minute}) // Version 0 took any bytes as a name.
+		s.expect(s.watch("/watch/locks/old"), `{"Owner":"ann"`)
+	})
+}
+
+// A slowWriter stands for a connection that takes a second for each kilobyte.
+type slowWriter struct {
+	*httptest.ResponseRecorder
+	deadline time.Time
+}
+
+func (w *slowWriter) SetWriteDeadline(deadline time.Time) error { w.deadline = deadline; return nil }
+
+func (w *slowWriter) Write(p []byte) (int, error) {
+	if time.Now().Add(time.Duration(len(p)) * time.Millisecond).After(w.deadline) {
+		return 0, os.ErrDeadlineExceeded
+	}
+	time.Sleep(time.Duration(len(p)) * time.Millisecond)
+	return w.ResponseRecorder.Write(p)
+}
+
+func TestSlowWatcherGetsItsFirstRows(t *testing.T) {
+	inService(t, func(s *service) {
+		const rows = 30
+		for i := range rows {
+			s.cluster.Call(0, Put{Key: fmt.Sprint(i), Value: strings.Repeat("v", 1000)})
+		}
+		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+		defer cancel()
+		w := &slowWriter{ResponseRecorder: httptest.NewRecorder()}
+		routes(s.Context(), s.cluster.Replica(0), "").ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/watch/keys/", nil))
+		var first struct{ Changes map[string]Key }
+		if err := json.NewDecoder(w.Body).Decode(&first); err != nil || len(first.Changes) != rows {
+			s.Errorf("got %d rows and the error %v, want %d", len(first.Changes), err, rows)
 		}
 	})
 }
@@ -324,40 +417,23 @@ func TestOutageEndsWatchesButNoLease(t *testing.T) {
 		waiter := s.start("POST /locks/door?session=%d", id)
 		lines := s.watch("/watch/locks/")
 		s.expect(lines, `{"door":{"Owner":"bob"`)
-		for _, name := range names {
-			s.network.Isolate(name)
-		}
+		s.cluster.Cut(0)
+		s.cluster.Cut(1)
 		cut := time.Now()
-		s.expect(lines, `[{"Error":"the server cannot confirm`)
+		s.expect(lines, "[]")
+		s.expect(lines, `[{"Error":"raftstate: this server has lost its leader`)
 		s.expect(lines, "end")
-		s.expect(waiter, "503 the server cannot confirm")
-		if silence := time.Since(cut); silence > checkInterval+callTimeout {
+		s.expect(waiter, "503 raftstate: this server has lost its leader")
+		if silence := time.Since(cut); silence > 10*time.Second {
 			s.Errorf("the watch was silent for %v", silence)
 		}
 		s.expect(s.start("GET /watch/keys/"), `503 {"Error":`)
-		for _, name := range names {
-			s.network.Reconnect(name)
-		}
+		s.cluster.Heal()
 		s.expect(s.start("GET /locks/door"), "bob")
 		time.Sleep(time.Second)
 		s.expect(s.start("PUT /sessions/%d", id), "200")
 		s.expect(s.start("PUT /locks/door?token=%d&ttl=3s", token), "200")
 	})
-}
-
-func TestOnlyTheLeaderReports(t *testing.T) {
-	var output strings.Builder
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&output)
-	inService(t, func(s *service) {
-		for _, replica := range s.replicas {
-			go lead(s.Context(), replica)
-		}
-		time.Sleep(25 * time.Second)
-	})
-	if reports := strings.Count(output.String(), "0 locks are held"); reports != 3 {
-		t.Errorf("got %d reports in 25 seconds, want 3", reports)
-	}
 }
 
 func TestWatchesDoNotHoldUpAShutdown(t *testing.T) {
@@ -380,11 +456,7 @@ func TestBackupOfVersion0(t *testing.T) {
 		backup, err := os.Open("testdata/v0.backup")
 		must(s.T, err)
 		defer backup.Close()
-		for _, replica := range s.replicas {
-			if replica.Node.State() == raft.Leader {
-				must(s.T, replica.Node.RestoreBackup(s.Context(), backup))
-			}
-		}
+		must(s.T, s.cluster.Replica(s.cluster.Leader()).Node.RestoreBackup(s.Context(), backup))
 		r := s.newRequest("POST /locks/door?owner=ann&ttl=60s")
 		r.Header.Set("Idempotency-Key", "first")
 		s.expect(s.send(r), `200 {"Owner":"ann","Token":3}`)
@@ -402,12 +474,12 @@ func TestOnlyTheLeaderRunsJobs(t *testing.T) {
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&output)
 	inService(t, func(s *service) {
-		for _, replica := range s.replicas {
-			go lead(s.Context(), replica)
+		for i := range names {
+			go lead(s.Context(), s.cluster.Replica(i))
 		}
 		time.Sleep(25 * time.Second)
-		if !s.replicas[0].Local().IsUpgraded {
-			s.Error("the state still has version 0")
+		if state := s.cluster.Read(0); !state.IsUpgraded || !state.IsUpgraded2 {
+			s.Error("the state still has an old version")
 		}
 	})
 	if reports := strings.Count(output.String(), "0 locks are held"); reports != 3 {

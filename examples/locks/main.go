@@ -48,6 +48,9 @@ func lead(ctx context.Context, replica *raftstate.Replica[State]) {
 	_ = replica.Node.RunAsLeader(ctx, func(ctx context.Context, _ uint64) { // main handles the node's end
 		for {
 			upgrade(ctx, replica) // A server may be down when the first request comes.
+			if !replica.Local().IsUpgraded2 {
+				_, _ = raftstate.Call(ctx, replica, Upgrade2{}) // It fails while a server is old or silent.
+			}
 			if s, err := replica.Read(ctx); err == nil {
 				log.Printf("%d sessions are open, and %d locks are held", s.Sessions.Len(), s.Leases.Len())
 			}

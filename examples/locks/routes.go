@@ -36,7 +36,7 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 	a, mux := api{replica, stopping}, http.NewServeMux()
 	handle := func(pattern string, h handler) { mux.Handle(pattern, h) }
 	handle("POST /sessions", func(r *request) (any, error) {
-		return a.call(r, Open{r.text(r.FormValue("owner")), r.ttl()})
+		return a.call(r, Open{r.text(r.query.Get("owner")), r.ttl()})
 	})
 	handle("PUT /sessions/{session}", func(r *request) (any, error) {
 		return a.renew(r, KeepAlive{r.number("session")})
@@ -45,23 +45,23 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 		return a.call(r, Close{r.number("session")})
 	})
 
-	handle("POST /locks/{name}", func(r *request) (any, error) {
-		if r.has("session") {
+	handle("POST /locks/{name...}", func(r *request) (any, error) {
+		if r.query.Has("session") {
 			return a.awaitTurn(r, Enqueue{r.name(), r.number("session")})
 		}
-		return a.call(r, Acquire{r.name(), r.text(r.FormValue("owner")), r.ttl()})
+		return a.call(r, Acquire{r.name(), r.text(r.query.Get("owner")), r.ttl()})
 	})
-	handle("PUT /locks/{name}", func(r *request) (any, error) {
+	handle("PUT /locks/{name...}", func(r *request) (any, error) {
 		return a.renew(r, Renew{r.name(), r.number("token"), r.ttl()})
 	})
-	handle("DELETE /locks/{name}", func(r *request) (any, error) {
-		if r.has("session") {
-			return a.call(r, Leave{r.name(), r.number("session")})
+	handle("DELETE /locks/{name...}", func(r *request) (any, error) {
+		if r.query.Has("session") {
+			return a.call(r, Withdraw{r.name(), r.number("session")})
 		}
 		return a.call(r, Release{r.name(), r.number("token")})
 	})
-	handle("GET /locks/{name}", func(r *request) (any, error) {
-		if r.has("while") {
+	handle("GET /locks/{name...}", func(r *request) (any, error) {
+		if r.query.Has("while") {
 			if err := a.awaitOtherToken(r, r.name(), r.number("while")); err != nil {
 				return nil, err
 			}
@@ -72,8 +72,8 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 	})
 
 	handle("PUT /keys/{name...}", func(r *request) (any, error) {
-		put := Put{Key: r.name(), Value: r.body()}
-		if r.has("session") {
+		put := Put{Key: r.name(), Value: r.text(r.body)}
+		if r.query.Has("session") {
 			put.Session = r.number("session")
 			r.require(put.Session != 0, "no session has the ID 0")
 		}
@@ -96,7 +96,18 @@ func routes(stopping context.Context, replica *raftstate.Replica[State], adminTo
 		}
 		return nil
 	}})
-	return mux
+	return verbatim(mux)
+}
+
+// verbatim escapes those parts of a path that a ServeMux would clean away. Otherwise it redirects a
+// request for the key "/a" or "b/../a" to the key "a".
+func verbatim(mux *http.ServeMux) http.HandlerFunc {
+	escaper := strings.NewReplacer("//", "/%2F", "/.", "/%2E")
+	return func(w http.ResponseWriter, r *http.Request) {
+		r = r.Clone(r.Context())
+		r.URL.RawPath = escaper.Replace(r.URL.EscapedPath())
+		mux.ServeHTTP(w, r)
+	}
 }
 
 // call applies a command, unless one of the request's arguments was bad.
@@ -137,17 +148,15 @@ func (a api) read(ctx context.Context) (State, error) {
 // A request parses its arguments, and remembers the first bad one.
 type request struct {
 	*http.Request
-	err error
+	query url.Values
+	body  string
+	err   error
 }
 
 func (r *request) require(ok bool, rule string) {
 	if !ok && r.err == nil {
 		r.err = errors.New("bad request: " + rule)
 	}
-}
-
-func (r *request) has(parameter string) bool {
-	return r.FormValue(parameter) != "" || r.Form.Has(parameter)
 }
 
 func (r *request) text(s string) string {
@@ -161,20 +170,14 @@ func (r *request) name() string {
 	return r.text(r.PathValue("name"))
 }
 
-func (r *request) body() string {
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxText+1))
-	r.require(err == nil, "the body is incomplete")
-	return r.text(string(body))
-}
-
 func (r *request) number(parameter string) uint64 {
-	n, err := strconv.ParseUint(cmp.Or(r.PathValue(parameter), r.FormValue(parameter)), 10, 64)
+	n, err := strconv.ParseUint(cmp.Or(r.PathValue(parameter), r.query.Get(parameter)), 10, 64)
 	r.require(err == nil, parameter+" must be a number")
 	return n
 }
 
 func (r *request) ttl() time.Duration {
-	ttl, err := time.ParseDuration(r.FormValue("ttl"))
+	ttl, err := time.ParseDuration(r.query.Get("ttl"))
 	r.require(err == nil && ttl > 0 && ttl <= maxTTL, "ttl must be a duration such as 10s, and at most "+maxTTL.String())
 	return ttl
 }
@@ -183,9 +186,12 @@ func (r *request) ttl() time.Duration {
 type handler func(*request) (any, error)
 
 func (h handler) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
-	r := &request{Request: httpRequest}
-	_, err := url.ParseQuery(r.URL.RawQuery) // FormValue would skip a bad parameter.
-	r.require(err == nil, "the query is malformed")
+	// FormValue would skip a bad parameter, and would store a multipart body of any size.
+	query, errQuery := url.ParseQuery(httpRequest.URL.RawQuery)
+	body, errBody := io.ReadAll(http.MaxBytesReader(w, httpRequest.Body, maxText))
+	r := &request{Request: httpRequest, query: query, body: string(body)}
+	r.require(errQuery == nil, "the query is malformed")
+	r.require(errBody == nil, "the body must be complete, and may have up to 64 KiB")
 	switch result, err := h(r); {
 	case r.err != nil:
 		http.Error(w, r.err.Error(), http.StatusBadRequest)

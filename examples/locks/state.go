@@ -14,15 +14,17 @@ var machine = raftstate.New[State]("locks",
 		"upgrade": Upgrade{}, "open": Open{}, "keep-alive": KeepAlive{}, "close": Close{},
 		"enqueue": Enqueue{}, "leave": Leave{}, "put": Put{}, "delete": Delete{},
 	},
+	raftstate.Commands{"upgrade-2": Upgrade2{}, "withdraw": Withdraw{}},
 )
 
 // State is the replicated state.
 type State struct {
-	Leases     raftstate.Map[string, Lease] // The held locks, by name.
-	Queues     raftstate.Map[string, Queue] // Only a held lock has a queue.
-	Sessions   raftstate.Map[uint64, Session]
-	Keys       raftstate.Map[string, Key]
-	IsUpgraded bool
+	Leases      raftstate.Map[string, Lease] // The held locks, by name.
+	Queues      raftstate.Map[string, Queue] // Only a held lock has a queue.
+	Sessions    raftstate.Map[uint64, Session]
+	Keys        raftstate.Map[string, Key]
+	IsUpgraded  bool // Upgrade has been applied.
+	IsUpgraded2 bool // Upgrade2 has been applied.
 }
 
 // A Lease is a held lock. The zero Lease stands for a free lock.
@@ -70,5 +72,13 @@ type Upgrade struct{}
 
 func (Upgrade) Apply(s *State, _ *raftstate.Tx) (none, error) {
 	s.IsUpgraded = true
+	return none{}, nil
+}
+
+// Upgrade2 raises the state to version 2, so that the first Withdraw does not need all servers.
+type Upgrade2 struct{}
+
+func (Upgrade2) Apply(s *State, _ *raftstate.Tx) (none, error) {
+	s.IsUpgraded2 = true
 	return none{}, nil
 }
