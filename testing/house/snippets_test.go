@@ -11,6 +11,7 @@ import (
 // them all.
 var snippetSources = []string{
 	"example_durable_test.go", "examples/counter/*.go", "examples/locks/sessions.go",
+	"examples/locks/locks_test.go",
 	"raftstate/internal/recipes/*.go",
 	"testing/nodes/discovery_test.go",
 	"testing/nodes/manual_test.go",

@@ -91,7 +91,7 @@ var (
 )
 
 // script turns a guide into a shell script that does what a reader would. The script runs the
-// shell blocks, and writes each Go block to the file that the preceding line names.
+// shell blocks, and writes each whole Go file under the name that the preceding line gives.
 func script(guide string) string {
 	var b strings.Builder
 	b.WriteString("set -x\n")
@@ -100,6 +100,9 @@ func script(guide string) string {
 		if kind == "sh" {
 			b.WriteString(prints.ReplaceAllString(text, `[ "$$($1)" = "$2" ]`))
 			continue
+		}
+		if kind == "go" && !strings.HasPrefix(text, "package ") {
+			continue // TestManualShowsCompiledCode checks such an excerpt.
 		}
 		name := file.FindStringSubmatch(guide[:m[0]])
 		fmt.Fprintf(&b, "cat >%s <<'END OF FILE'\n%sEND OF FILE\n", name[1], text)
