@@ -2,6 +2,7 @@ package raftstate
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http/httptest"
 	"testing"
@@ -63,7 +64,7 @@ func TestWatchOfAGroupEndsWithoutALeader(t *testing.T) {
 					cutAt = time.Now()
 				}
 			}
-			if took := time.Since(cutAt); last != ErrNoLeader || took > 10*time.Second {
+			if took := time.Since(cutAt); !errors.Is(last, ErrCutOff) || took > 10*time.Second {
 				t.Errorf("after %v the watch has ended with %v", took, last)
 			}
 			network.Reconnect(hostNames[i])

@@ -8,12 +8,14 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // A board has rows for watchers, and leases that leave the time of their end.
@@ -158,7 +160,7 @@ func TestWatchEndsWithoutALeader(t *testing.T) {
 					time.Sleep(time.Second)
 					c.network.Isolate(c.address(cut))
 					began := time.Now()
-					same(t, <-ended, ErrNoLeader)
+					matches(t, <-ended, []error{ErrCutOff})
 					if took := time.Since(began); took > 10*time.Second {
 						t.Errorf("the watch has ended after %v", took)
 					}
@@ -170,22 +172,38 @@ func TestWatchEndsWithoutALeader(t *testing.T) {
 	}
 }
 
-func TestWatchWaitsLongerWithLongTimeouts(t *testing.T) {
+// The follower goes on hearing heartbeats, but gets no entries.
+func TestWatchEndsOnAFollowerThatCannotFollow(t *testing.T) {
+	for _, condition := range []string{"disk_fails", "cannot_forward"} {
+		runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+			disk := rafttest.NewMemDisk(1)
+			follower := (c.leader(0) + 1) % 3
+			c.kill(follower)
+			c.servers.Stores[follower].Log, c.servers.Stores[follower].Stable = disk.LogStore(), disk.StableStore()
+			c.start(follower)
+			leader := c.leader(follower)
+			ended := c.endOfWatch(follower, rowsOf)
+			if time.Sleep(time.Minute); condition == "disk_fails" {
+				disk.Fail(syscall.ENOSPC)
+			} else {
+				c.network.Cut(c.address(follower), c.address(leader))
+			}
+			mustCall(c, leader, setRow{1, 1})
+			err := <-ended
+			matches(t, err, []error{ErrCutOff})
+			mentions(t, err, condition)
+		})
+	}
+}
+
+func TestWatchOutlastsASlowElection(t *testing.T) {
 	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
-		c.timeout = 20 * time.Second
+		c.timeout = 5 * time.Second
 		for i := range 3 {
 			c.restart(i)
 		}
-		leader := c.leader(0)
-		ended := c.endOfWatch(leader+1, rowsOf)
-		time.Sleep(time.Second)
-		c.network.Isolate(c.address(leader + 1))
-		for known := range c.at(leader + 1).Node.WatchLeader(c.context()) {
-			if known.ID == "" {
-				break
-			}
-		}
-		time.Sleep(c.timeout / 2)
+		ended := c.endOfWatch(0, rowsOf)
+		time.Sleep(time.Minute)
 		same(t, len(ended), 0)
 	})
 }
@@ -348,7 +366,7 @@ func followRows(ctx context.Context, c *cluster[board], i int, delay time.Durati
 		m = mirror{}
 		for u, err := range c.at(i).Watch(ctx, rowsOf, Range[int64]{}) {
 			if err != nil {
-				if ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) && !errors.Is(err, ErrNoLeader) {
+				if ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) && !errors.Is(err, ErrCutOff) {
 					c.t.Errorf("the watch has ended with %v", err)
 				}
 				break

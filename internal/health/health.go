@@ -91,6 +91,9 @@ const (
 	// OfFSM are the conditions in which committed entries wait for the state machine.
 	OfFSM = FSMLags | Replaying | FSMHangs
 
+	// CutOff are the conditions by which a server knows that its state can't follow the leader's log.
+	CutOff = NoLeader | CannotForward | FSMHangs | LogUnreadable | NoState | SnapshotTooLarge | TooOld | DiskHangs | DiskFails | Disputing
+
 	// StateInDoubt are the conditions in which the state in memory must not stand in for a lost
 	// snapshot.
 	StateInDoubt = Disputing | Diverged | StatesDiffer | NoState | FSMHangs

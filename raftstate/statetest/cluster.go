@@ -31,7 +31,8 @@ type Cluster[S any] struct {
 // The test fails if a server halts.
 //
 // The test runs in a bubble of package testing/synctest, so [time.Sleep] lets timers and leases run
-// out without a real wait. Its goroutines must end with t.Context().
+// out at the cost of the servers' heartbeats alone, a second or so for each hour. Its goroutines
+// must end with t.Context().
 func Run[S any](t *testing.T, m *raftstate.Machine[S], test func(*testing.T, *Cluster[S])) {
 	t.Helper()
 	rafttest.Synctest(t, func(t *testing.T) {
