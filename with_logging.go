@@ -20,7 +20,7 @@ import (
 //
 // Three kinds of metrics are emitted elsewhere:
 //   - counts of API calls and commit times of entries, by a goroutine that the next step starts
-//     (callCounts);
+//     (metrics.Calls);
 //   - durations, batch sizes and saturation, by the code that does the measured work: the main
 //     loop, RPC handlers and senders, the writer, the FSM runner, snapshots and the network
 //     transport;
@@ -255,7 +255,6 @@ func (t *telemetry) removed(shutdown bool) {
 // These metrics are emitted for every entry or batch, so their names are allocated only once.
 var (
 	metricPeers           = []string{"raft", "peers"}
-	metricCommitTime      = []string{"raft", "commitTime"}
 	metricCommitNumLogs   = []string{"raft", "commitNumLogs"}
 	metricDispatchNumLogs = []string{"raft", "leader", "dispatchNumLogs"}
 	metricDispatchLog     = []string{"raft", "leader", "dispatchLog"}
