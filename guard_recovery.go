@@ -30,9 +30,9 @@ import (
 //     and if that ID is final, it takes part only with servers that show the same one.
 //  2. A server without data votes for a recovered member of its configuration whatever their logs
 //     are. It disregards their cluster IDs too, unless its own is final and it can't give that up
-//     (see yieldsTo). Once its own term shows the recovery, it also lets that member campaign
+//     (see backsSurvivor). Once its own term shows the recovery, it also lets that member campaign
 //     first. The member may have any address, since a move is the usual reason for a recovery. A
-//     server that was bootstrapped alone lists no members, and yields to any recovered server.
+//     server that was bootstrapped alone lists no members, and backs any recovered server.
 //  3. A server without data says so in its requests (IsBlank and the field Blank), and a server
 //     with data from before the recovery neither votes for it nor follows it.
 //
@@ -63,17 +63,17 @@ import (
 // themselves. But one that has seen no leader since its start, or was recovered at about the same
 // time, votes for the recovered server at once.
 
-// hasJumped reports whether a recovery lies between an entry and a later term. Nothing else raises
+// isRecoveredBetween reports whether a recovery lies between an entry and a later term. Nothing else raises
 // the term by as much as recoveryTermJump.
 //
 // No field announces a recovery, because the question is whether one has run since a given entry.
 // Entries and snapshots store only a term, and the term is also what every transport carries and
 // every server passes on, even one that runs hashicorp/raft. The price is that a recovery by
 // hashicorp/raft, which does not raise the term, goes unnoticed.
-func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTermJump }
+func isRecoveredBetween(from entryID, to uint64) bool { return to >= from.term+recoveryTermJump }
 
 // isRecovered reports whether the candidate has taken no entry since a recovery.
-func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
+func (q voteRequest) isRecovered() bool { return isRecoveredBetween(q.last, q.term) }
 
 // recoveryGuard keeps a recovery from overwriting another cluster (R48), and chooses the terms
 // after a recovery (recovery.go). It has no state of its own.
@@ -86,9 +86,9 @@ type recoveryGuard struct {
 	historyGuard *historyGuard
 }
 
-// hasNoData reports whether this server has no data to protect.
-func (g *recoveryGuard) hasNoData() bool {
-	return !g.log.hasCommands && g.historyGuard.persistent.hasNoDataAt(g.log.snapshotEnd)
+// hasNoCommands reports whether this server has no data to protect, in its log or in a snapshot.
+func (g *recoveryGuard) hasNoCommands() bool {
+	return !g.log.hasCommands && g.historyGuard.persistent.hasNoCommandsAt(g.log.snapshotEnd)
 }
 
 // noteNoDataFlag records that the leader has no data, if its request says so.
@@ -146,10 +146,10 @@ func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 // A recovered server's own entries do not count until one is committed, which commits its snapshot
 // too.
 func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
-	if hasJumped(g.log.last, term) {
+	if isRecoveredBetween(g.log.last, term) {
 		return true
 	}
-	return g.historyGuard.snapshotMayBeUncommitted && hasJumped(g.log.snapshotEnd, term)
+	return g.historyGuard.snapshotMayBeUncommitted && isRecoveredBetween(g.log.snapshotEnd, term)
 }
 
 // refusesSenderWithoutData reports whether this server refuses a sender of the given term that has
@@ -157,7 +157,7 @@ func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
 // with data. Other snapshots are also taken in clusters without commands, whose members must go on
 // following each other.
 func (g *recoveryGuard) refusesSenderWithoutData(term uint64) bool {
-	return g.isAcrossRecovery(term) && !g.hasNoData() && (g.log.hasCommands || g.historyGuard.snapshotMayBeUncommitted)
+	return g.isAcrossRecovery(term) && !g.hasNoCommands() && (g.log.hasCommands || g.historyGuard.snapshotMayBeUncommitted)
 }
 
 // checkCandidateAcrossRecovery refuses a candidate that has another cluster ID, even a provisional
@@ -165,9 +165,9 @@ func (g *recoveryGuard) refusesSenderWithoutData(term uint64) bool {
 func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) error {
 	own, theirs := g.cluster.record.Tag.Bound(), candidate.cluster.ID()
 	switch {
-	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
+	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.backsSurvivor(candidate):
 		return errOtherCluster(g.env.localAddr, own, candidate.from.id, theirs)
-	case candidate.hasNoData && g.refusesSenderWithoutData(candidate.term) && candidate.last.atLeast(g.log.last):
+	case candidate.hasNoCommands && g.refusesSenderWithoutData(candidate.term) && candidate.last.atLeast(g.log.last):
 		return g.noDataRefusal(theirs)
 	default:
 		return nil
@@ -177,14 +177,14 @@ func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) erro
 // checkLeaderAcrossRecovery refuses a leader that has no data, or is still asking for the cluster
 // ID. A leader that has this server's vote has shown its ID as a candidate, and may need this
 // server's answer to learn the cluster's.
-func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHasNoData bool) error {
-	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.hasNoData() {
+func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHasNoCommands bool) error {
+	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.hasNoCommands() {
 		return nil
 	}
 	theirs, _ := clusterIDIn(req)
 	hasVote := term == g.hardState.term && g.hardState.vote.is(g.env.senderOf(req))
 	switch {
-	case leaderHasNoData && g.refusesSenderWithoutData(term):
+	case leaderHasNoCommands && g.refusesSenderWithoutData(term):
 		return g.noDataRefusal(theirs.ID())
 	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
 		return errLeaderWithoutClusterID
@@ -204,7 +204,7 @@ func (g *recoveryGuard) noDataRefusal(theirs clusterid.ID) error {
 
 // announcesNoData reports whether this server's requests say that it has no data (rule 3).
 func (g *recoveryGuard) announcesNoData() bool {
-	return g.hardState.term >= recoveryTermJump && g.hasNoData()
+	return g.hardState.term >= recoveryTermJump && g.hasNoCommands()
 }
 
 // noDataFlag returns the flag by which a leader's requests say that it has no data, or 0.
@@ -225,16 +225,16 @@ func (g *recoveryGuard) candidateClusterID() uint64 {
 	return uint64(g.env.currentClusterID())
 }
 
-// --- How a server without data yields (R48, rule 2)
+// --- How a server without data backs a survivor (R48, rule 2)
 
 // A voter without data has acknowledged no command, so its vote protects none. It deletes nothing
 // for a candidate, and gives up its log only when the candidate has become its leader (see
 // startOver in guard_sole_voter.go).
 
-// yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
-// 2). A server with another final ID does so only if it can then start over.
-func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.hasNoData() || g.env.fsm.hasDurableChanges(g.log.firstEntry()) {
+// backsSurvivor reports whether this server votes for a candidate whatever their logs and IDs are
+// (rule 2). A server with another final ID does so only if it can then start over.
+func (g *recoveryGuard) backsSurvivor(candidate voteRequest) bool {
+	if !candidate.isRecovered() || !isRecoveredBetween(g.log.last, candidate.term) || !g.hasNoCommands() || g.env.fsm.hasDurableChanges(g.log.firstEntry()) {
 		return false
 	}
 	own, theirs := g.cluster.record, candidate.cluster.ID()
@@ -245,14 +245,14 @@ func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
 }
 
 // acceptsAsRecoveredMember reports whether this server has no data, and accepts a request's sender
-// at any address (R38, rule 8). The sender must be a candidate to which it yields, or a leader that
+// at any address (R38, rule 8). The sender must be a candidate that it backs, or a leader that
 // it lists.
 func (n *node) acceptsAsRecoveredMember(cmd any) bool {
 	g, from := &n.recoveryGuard, n.senderOf(cmd)
 	if req, isVote := cmd.(*RequestVoteRequest); isVote {
-		return g.yieldsTo(voteRequestOf(req, from))
+		return g.backsSurvivor(voteRequestOf(req, from))
 	}
-	return g.hasNoData() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
+	return g.hasNoCommands() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
 }
 
 // listsLeader reports whether a server without data takes a leader of the given term for a member.
@@ -261,7 +261,7 @@ func (n *node) acceptsAsRecoveredMember(cmd any) bool {
 func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serverRef) bool {
 	members := g.configs.latest().config
 	_, isListed := members.find(from.id)
-	mayHaveAnyAddress := isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
+	mayHaveAnyAddress := isListed && isRecoveredBetween(g.log.last, term) && liveLeader == serverRef{}
 	return members.listsSender(from) || mayHaveAnyAddress
 }
 
@@ -269,7 +269,7 @@ func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serv
 // that may have data (rule 2), or 0. That server may need two election timeouts, because it may
 // learn a higher term in its first campaign.
 func (n *node) guardHeadStart() time.Duration {
-	if n.recoveryGuard.hasNoData() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
+	if n.recoveryGuard.hasNoCommands() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
 		return 4 * n.conf().HeartbeatTimeout
 	}
 	return 0
@@ -325,7 +325,7 @@ func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
 // use them. A server that is alone has no elections to miss, so for it any leap counts.
 func (s *shared) mayBeOfOtherSurvivor(message any, own, term uint64, isAlone bool) bool {
 	hasLeapt := isAlone && max(own, term)-min(own, term) >= minLeap
-	if !isFromClock(own) || !isFromClock(term) || !hasLeapt && !hasJumped(entryID{term: own}, term) {
+	if !isFromClock(own) || !isFromClock(term) || !hasLeapt && !isRecoveredBetween(entryID{term: own}, term) {
 		return false
 	}
 	theirs, _ := clusterIDIn(message)
@@ -374,11 +374,11 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	case n.isOfFormerCluster(cmd, term):
 		return errRecovered
 	// A pre-vote changes nothing here, and a leader's probe carries no cluster ID even if it uses one.
-	case !isPreVote && n.mayBeOfOtherSurvivor(cmd, n.hardState.term, term, isAlone) && !n.recoveryGuard.hasNoData():
+	case !isPreVote && n.mayBeOfOtherSurvivor(cmd, n.hardState.term, term, isAlone) && !n.recoveryGuard.hasNoCommands():
 		return errRecoveredApart
 	case !n.recoveryGuard.isRecoveredApart(term) || n.soleVoterGuard.mustNotLeadAlone() || !n.isAloneIn(n.mergeState().configsBefore(n.senderOf(cmd))):
 		return nil
-	case isPreVote && !n.log.hasCommands && !n.fsm.hasDurableChanges(n.log.firstEntry()) && hasJumped(n.log.snapshotEnd, term):
+	case isPreVote && !n.log.hasCommands && !n.fsm.hasDurableChanges(n.log.firstEntry()) && isRecoveredBetween(n.log.snapshotEnd, term):
 		return errApartUntilAdded(n.currentClusterID().Bound())
 	default:
 		return errRecoveredApart
@@ -392,7 +392,7 @@ func (g *recoveryGuard) nextTerm() uint64 {
 	case areDrawnApart(g.log.last.term, g.hardState.term):
 		return g.hardState.term + 1 + g.env.rng.Uint64N(electionSpread)
 	case g.hasTermOfOthersRecovery():
-		// A drawn term would be mistaken for a second recovery, to which the first may yield its
+		// A drawn term would be mistaken for a second recovery, to which the first may give up its
 		// state. The skip covers only three more elections of the recovered server.
 		return g.hardState.term + minLeap/4
 	default:

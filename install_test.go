@@ -344,7 +344,7 @@ func TestLogEmptiedOnPurpose(t *testing.T) {
 	if last, _ := n1.disk.LastIndex(); last != 0 {
 		t.Fatalf("the log still ends at %d", last)
 	}
-	record, err := loadSnapshotRecord(n1.disk)
+	record, err := loadNodeRecord(n1.disk)
 	must(t, err)
 	if record.BaseID == "" || record.BaseID != n1.raft.base.id() {
 		t.Errorf("the disk says that the log is based on %q, want %q", record.BaseID, n1.raft.base.id())

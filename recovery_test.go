@@ -894,26 +894,26 @@ func (d leftoverDisk) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
 // leftovers are what an earlier snapshot can leave on a server whose snapshot has the command a,
 // and whose log ends with b, at 4@2. Each function returns the ID of the snapshot that the recovery
 // can't read.
-var leftovers = map[string]func(*stage, *snapshotRecord) string{
-	"an unrestored snapshot": func(s *stage, record *snapshotRecord) string {
+var leftovers = map[string]func(*stage, *nodeRecord) string{
+	"an unrestored snapshot": func(s *stage, record *nodeRecord) string {
 		meta := s.storeStraySnapshot(entryID{9, 3})
 		record.ParseLines([]string{meta.ID})
 		return meta.ID
 	},
-	"a snapshot that was being closed": func(s *stage, record *snapshotRecord) string {
+	"a snapshot that was being closed": func(s *stage, record *nodeRecord) string {
 		record.ParseLines([]string{"closing 9@3"})
 		return s.storeStraySnapshot(entryID{9, 3}).ID
 	},
-	"a renamed snapshot": func(s *stage, record *snapshotRecord) string {
+	"a renamed snapshot": func(s *stage, record *nodeRecord) string {
 		record.ParseLines([]string{"former", "listed 9@3 former"})
 		return s.storeStraySnapshot(entryID{9, 3}).ID
 	},
-	"a refused snapshot at the last entry": func(s *stage, record *snapshotRecord) string {
+	"a refused snapshot at the last entry": func(s *stage, record *nodeRecord) string {
 		s.node("n1").disk.hasRevocableSinks = true // so that the start deletes it
 		record.ParseLines(refusalLines(s.storeStraySnapshot(entryID{4, 2})))
 		return ""
 	},
-	"a refused snapshot, and a sink at the last entry": func(s *stage, record *snapshotRecord) string {
+	"a refused snapshot, and a sink at the last entry": func(s *stage, record *nodeRecord) string {
 		record.ParseLines(append(refusalLines(s.storeStraySnapshot(entryID{9, 3})), "closing 4@2"))
 		return ""
 	},
@@ -935,10 +935,10 @@ func (s *stage) storeStraySnapshot(last entryID) *SnapshotMeta {
 }
 
 // stageWithLeftover returns a stage whose server n1 is stopped, and the disk for its recovery.
-func stageWithLeftover(t *testing.T, leave func(*stage, *snapshotRecord) string) (*stage, leftoverDisk) {
+func stageWithLeftover(t *testing.T, leave func(*stage, *nodeRecord) string) (*stage, leftoverDisk) {
 	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", "run", "crash n1", "cut n1")
 	disk := s.node("n1").disk
-	record, err := loadSnapshotRecord(disk)
+	record, err := loadNodeRecord(disk)
 	must(t, err)
 	unreadable := leave(s, &record)
 	must(t, record.save(disk))
@@ -1177,7 +1177,7 @@ func TestUnfinishedSnapshotCanBeReplacedBeforeAnythingIsApplied(t *testing.T) {
 	s := newStage(t).perform("cluster 3", "lead n1", "apply n1 a", "snapshot n1", "crash n1")
 	n := s.node("n1")
 	meta := n.disk.snaps[0].meta
-	editSnapshotRecord(n.disk, func(items recordItems) recordItems { return append(items, failedByIDItem(lastEntryOf(&meta), meta.ID)) })
+	editNodeRecord(n.disk, func(items recordItems) recordItems { return append(items, failedByIDItem(lastEntryOf(&meta), meta.ID)) })
 	conf := s.conf(n.id)
 	conf.NoSnapshotRestoreOnStart = true
 	s.conf = func(ServerID) *Config { return conf }
@@ -1191,7 +1191,7 @@ func TestUnfinishedSnapshotCanBeReplacedBeforeAnythingIsApplied(t *testing.T) {
 // none of the entries since.
 func TestRecoveryDoesNotFallBackBehindAStateReplacement(t *testing.T) {
 	for _, fsm := range []FSM{new(journal), nil} {
-		s, d := stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+		s, d := stageWithLeftover(t, func(s *stage, record *nodeRecord) string {
 			disk := s.node("n1").disk
 			oldest, replacing := disk.snaps[0], s.storeStraySnapshot(entryID{7, 3})
 			record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
@@ -1227,7 +1227,7 @@ func TestRecoveryWorksOnceTheSnapshotThatItNamesIsRemoved(t *testing.T) {
 // stageReceivingItsOwnSnapshot returns a stage whose stopped server n1 was closing a second copy of
 // its current snapshot, which ends at 9@3, beyond its log.
 func stageReceivingItsOwnSnapshot(t *testing.T) (*stage, leftoverDisk) {
-	return stageWithLeftover(t, func(s *stage, record *snapshotRecord) string {
+	return stageWithLeftover(t, func(s *stage, record *nodeRecord) string {
 		disk := s.node("n1").disk
 		oldest := disk.snaps[0]
 		record.BaseID = s.storeStraySnapshot(entryID{9, 3}).ID
@@ -1265,7 +1265,7 @@ func TestNothingFallsBackToTheMembersFromBeforeARecovery(t *testing.T) {
 		n := s.node("n1")
 		conf, trans := s.conf(n.id), simTransport{n}
 		must(t, RecoverCluster(conf, new(journal), n.disk, n.disk, n.disk, trans, onlyN1))
-		d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, isMetadataDamaged}
+		d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalNodeRecord(n.disk).BaseID, isMetadataDamaged}
 		var snaps SnapshotStore = d
 		if isMetadataDamaged {
 			snaps = damagedJournal{leftoverDisk: d}
@@ -1290,7 +1290,7 @@ func TestStartFallsBackBehindARecoveryThatHasKeptTheMembers(t *testing.T) {
 	members := n.disk.snaps[0].meta.Configuration.Clone()
 	slices.Reverse(members.Servers)
 	must(t, RecoverCluster(s.conf(n.id), new(journal), n.disk, n.disk, n.disk, simTransport{n}, members))
-	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalSnapshotRecord(n.disk).BaseID, true}
+	d := leftoverDisk{&stumblingDisk{simDisk: n.disk}, optionalNodeRecord(n.disk).BaseID, true}
 	s.newFSM = func(n *simNode) FSM { return damagedJournal{n.fsm, d} }
 	s.expect("applied=[a]", "start n1", "status n1")
 }

@@ -498,8 +498,8 @@ func storedTerm(logs LogStore, index uint64) (uint64, error) {
 	}
 }
 
-// isEmpty reports whether this server has no entry from a leader.
-func (l *raftLog) isEmpty() bool { return l.last.index <= 1 }
+// hasOnlyBootstrap reports whether this server has no entry from a leader.
+func (l *raftLog) hasOnlyBootstrap() bool { return l.last.index <= 1 }
 
 // firstEntry returns the last entry that a server keeps when it starts over.
 func (l *raftLog) firstEntry() entryID { return cmp.Or(l.snapshotEnd, entryID{1, bootstrapTerm}) }

@@ -705,10 +705,10 @@ func (a *autoTransfer) isStillLossy(p *peer) bool {
 
 // --- Lost packets: the followers
 
-// testLinks tests the links to the other voters while the leader asks for that. It returns
+// probeForLoss tests the links to the other voters while the leader asks for that. It returns
 // TestsLinks if a majority, this node included, has passed. A node that is unwell makes no test:
 // its disk may be why entries are late, and a successor would need it.
-func (n *node) testLinks(req *AppendEntriesRequest) Capabilities {
+func (n *node) probeForLoss(req *AppendEntriesRequest) Capabilities {
 	if req.Capabilities&TestsLinks == 0 {
 		return 0
 	}
@@ -719,37 +719,37 @@ func (n *node) testLinks(req *AppendEntriesRequest) Capabilities {
 	others := n.otherVoters()
 	needed := quorumSize(len(others) + 1)
 	followers := slices.DeleteFunc(others, func(s Server) bool { return s.ID == n.leader.id })
-	for _, t := range n.linkTests.renew(req.Term, followers) {
-		n.sendLinkProbe(t)
+	for _, t := range n.lossProbes.renew(req.Term, followers) {
+		n.sendLossProbe(t)
 	}
-	if 1+n.linkTests.passed() < needed {
+	if 1+n.lossProbes.passed() < needed {
 		return 0
 	}
-	n.linkTests.blame(n.leader.id)
+	n.lossProbes.blame(n.leader.id)
 	return TestsLinks
 }
 
-// sendLinkProbe asks for a pre-vote in term 0, which nobody grants. With LeaderLost, this library
+// sendLossProbe asks for a pre-vote in term 0, which nobody grants. With LeaderLost, this library
 // does not log the refusal, and marks its answer with NotLeading.
-func (n *node) sendLinkProbe(t *linkTest) {
+func (n *node) sendLossProbe(t *lossProbe) {
 	req := n.preVoteRequest(0)
 	req.LeaderLost = true
 	n.outbound.ask(t.to, req, t)
 }
 
-// linkTests has a follower's latest test of its link to each voter.
-type linkTests struct {
+// lossProbes has a follower's latest test of its link to each voter.
+type lossProbes struct {
 	*stepInputs
 	term  uint64 // that of the leader that has asked for them
-	tests []*linkTest
+	tests []*lossProbe
 
 	// This node has last told lossyLeader at blamedAt that the followers' links are clean.
 	lossyLeader ServerID
 	blamedAt    time.Time
 }
 
-// linkTest is a series of probes, one after the other. It fails at the first late answer.
-type linkTest struct {
+// lossProbe is a series of probes, one after the other. It fails at the first late answer.
+type lossProbe struct {
 	to      Server
 	answers int
 	sentAt  time.Time     // when the last probe was sent
@@ -766,23 +766,23 @@ const (
 	foreignTestPause = time.Minute
 )
 
-func (ts *linkTests) blame(leader ServerID) { ts.lossyLeader, ts.blamedAt = leader, ts.now }
+func (ts *lossProbes) blame(leader ServerID) { ts.lossyLeader, ts.blamedAt = leader, ts.now }
 
 // explainTransfer reports whether a transfer by the given leader must be due to its lost packets.
-func (ts *linkTests) explainTransfer(from ServerID) bool {
+func (ts *lossProbes) explainTransfer(from ServerID) bool {
 	return from != "" && from == ts.lossyLeader && ts.now.Sub(ts.blamedAt) <= ts.conf().HeartbeatTimeout
 }
 
 // renew drops the tests whose pause is over, and returns new ones for the voters that have none.
-func (ts *linkTests) renew(term uint64, voters []Server) (begun []*linkTest) {
-	ts.tests = slices.DeleteFunc(ts.tests, func(t *linkTest) bool {
+func (ts *lossProbes) renew(term uint64, voters []Server) (begun []*lossProbe) {
+	ts.tests = slices.DeleteFunc(ts.tests, func(t *lossProbe) bool {
 		return term != ts.term || ts.now.Sub(t.sentAt) > t.pause || !slices.Contains(voters, t.to)
 	})
 	ts.term = term
 	for _, s := range voters {
-		if !slices.ContainsFunc(ts.tests, func(t *linkTest) bool { return t.to == s }) {
+		if !slices.ContainsFunc(ts.tests, func(t *lossProbe) bool { return t.to == s }) {
 			timeout := ts.conf().HeartbeatTimeout
-			begun = append(begun, &linkTest{to: s, sentAt: ts.now, fastest: timeout, pause: timeout})
+			begun = append(begun, &lossProbe{to: s, sentAt: ts.now, fastest: timeout, pause: timeout})
 		}
 	}
 	ts.tests = append(ts.tests, begun...)
@@ -790,7 +790,7 @@ func (ts *linkTests) renew(term uint64, voters []Server) (begun []*linkTest) {
 }
 
 // hear takes the result of a probe, and reports whether the test needs another.
-func (ts *linkTests) hear(t *linkTest, e askedEvent) bool {
+func (ts *lossProbes) hear(t *lossProbe, e askedEvent) bool {
 	refusal := classifyRefusal(e.err)
 	if e.err == nil && !e.resp.NotLeading || refusal == hangsUpOnPreVote || refusal == knowsNoPreVote {
 		t.pause = foreignTestPause // that server makes no test itself, so no successor counts on it
@@ -812,7 +812,7 @@ func (ts *linkTests) hear(t *linkTest, e askedEvent) bool {
 }
 
 // passed returns the number of links that have passed their latest test.
-func (ts *linkTests) passed() (count int) {
+func (ts *lossProbes) passed() (count int) {
 	for _, t := range ts.tests {
 		if t.answers == linkTestLength {
 			count++

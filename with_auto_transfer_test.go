@@ -56,7 +56,7 @@ func TestLinkTests(t *testing.T) {
 		{"hashicorp/raft", 1, trip, askedEvent{resp: new(RequestPreVoteResponse)}, 1, 0, false},
 		{"hashicorp/raft before v1.7", 1, trip, askedEvent{err: errHangsUpOnPreVote}, 1, 0, false},
 	} {
-		ts := linkTests{stepInputs: &stepInputs{now: simEpoch, stepConfig: DefaultConfig()}}
+		ts := lossProbes{stepInputs: &stepInputs{now: simEpoch, stepConfig: DefaultConfig()}}
 		voters := []Server{{ID: "b"}}
 		test, probes := ts.renew(1, voters)[0], 0
 		for goesOn := true; goesOn; {
@@ -110,9 +110,9 @@ func TestSuccessorOfALossyLeaderNamesTheCause(t *testing.T) {
 	for _, hasEnded := range []bool{false, true} {
 		s := staged(t, "cluster 3")
 		r := s.node("n2").raft
-		r.linkTests.blame("n1")
+		r.lossProbes.blame("n1")
 		if hasEnded {
-			r.linkTests.blamedAt = r.now.Add(-2 * r.conf().HeartbeatTimeout)
+			r.lossProbes.blamedAt = r.now.Add(-2 * r.conf().HeartbeatTimeout)
 		}
 		s.node("n1").transfer("n2")
 		s.perform("run")
@@ -124,7 +124,7 @@ func TestSuccessorOfALossyLeaderNamesTheCause(t *testing.T) {
 
 func TestLeadershipReturnsToALossyServerOnlyOnceItIsMended(t *testing.T) {
 	s := staged(t, "cluster 3")
-	s.node("n2").raft.linkTests.blame("n1")
+	s.node("n2").raft.lossProbes.blame("n1")
 	s.node("n1").transfer("n2")
 	l := s.perform("run").node("n2").raft.leadership
 	former, other := l.members.peer("n1"), l.members.peer("n3")

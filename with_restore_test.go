@@ -112,7 +112,7 @@ func TestDoubtAfterARollbackEndsWithTheNextSnapshot(t *testing.T) {
 	r.perform("run")
 	r.endSnapshot()
 	isInDoubt := func(lines ...string) bool {
-		return optionalSnapshotRecord(r.perform(lines...).node("n1").disk).IsInDoubt
+		return optionalNodeRecord(r.perform(lines...).node("n1").disk).IsInDoubt
 	}
 	if !isInDoubt("run", "apply n1 d", "run") {
 		t.Error("the doubt has ended with the snapshot from before the rollback")
@@ -185,7 +185,7 @@ func TestFailedStartLeavesAKeptStateAlone(t *testing.T) {
 		"the log lacks an entry after the newest snapshot":  func(d *offline) error { return d.DeleteRange(5, 5) },
 	} {
 		d, conf := keptServer(t)
-		record := optionalSnapshotRecord(d)
+		record := optionalNodeRecord(d)
 		record.IsInDoubt = true
 		must(t, errors.Join(record.save(d), harm(d)))
 		fsm := &linesFSM{lines: strings.Fields("w x y z last")}
