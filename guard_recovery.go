@@ -234,7 +234,9 @@ func (g *recoveryGuard) candidateClusterID() uint64 {
 // backsSurvivor reports whether this server votes for a candidate whatever their logs and IDs are
 // (rule 2). A server with another final ID does so only if it can then start over.
 func (g *recoveryGuard) backsSurvivor(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !isRecoveredBetween(g.log.last, candidate.term) || !g.hasNoCommands() || g.env.fsm.hasDurableChanges(g.log.firstEntry()) {
+	isSurvivor := candidate.isRecovered() && isRecoveredBetween(g.log.last, candidate.term)
+	losesNothing := g.hasNoCommands() && !g.env.fsm.hasDurableChanges(g.log.firstEntry())
+	if !isSurvivor || !losesNothing {
 		return false
 	}
 	own, theirs := g.cluster.record, candidate.cluster.ID()
@@ -325,7 +327,8 @@ func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
 // use them. A server that is alone has no elections to miss, so for it any leap counts.
 func (s *shared) mayBeOfOtherSurvivor(message any, own, term uint64, isAlone bool) bool {
 	hasLeapt := isAlone && max(own, term)-min(own, term) >= minLeap
-	if !isFromClock(own) || !isFromClock(term) || !hasLeapt && !isRecoveredBetween(entryID{term: own}, term) {
+	areFromClock := isFromClock(own) && isFromClock(term)
+	if areApart := hasLeapt || isRecoveredBetween(entryID{term: own}, term); !areFromClock || !areApart {
 		return false
 	}
 	theirs, _ := clusterIDIn(message)
@@ -337,7 +340,9 @@ func (s *shared) mayBeOfOtherSurvivor(message any, own, term uint64, isAlone boo
 func (n *node) isOfFormerCluster(cmd any, term uint64) bool {
 	own := n.currentClusterID()
 	theirs, _ := clusterIDIn(cmd)
-	return own.Bound() == 0 && own.ID() != 0 && theirs.Bound() != 0 && term > 0 && n.historyGuard.isRecoveredSince(entryID{term: term})
+	isProvisional := own.Bound() == 0 && own.ID() != 0
+	isFromBeforeRecovery := term > 0 && n.historyGuard.isRecoveredSince(entryID{term: term})
+	return isProvisional && theirs.Bound() != 0 && isFromBeforeRecovery
 }
 
 // checkAnswerOfOtherSurvivor returns an error for a response that may be another survivor's. If this

@@ -792,7 +792,8 @@ func (ts *lossProbes) renew(term uint64, voters []Server) (begun []*lossProbe) {
 // hear takes the result of a probe, and reports whether the test needs another.
 func (ts *lossProbes) hear(t *lossProbe, e askedEvent) bool {
 	refusal := classifyRefusal(e.err)
-	if e.err == nil && !e.resp.NotLeading || refusal == hangsUpOnPreVote || refusal == knowsNoPreVote {
+	lacksPreVote := refusal == hangsUpOnPreVote || refusal == knowsNoPreVote
+	if e.err == nil && !e.resp.NotLeading || lacksPreVote {
 		t.pause = foreignTestPause // that server makes no test itself, so no successor counts on it
 		return false
 	}

@@ -396,7 +396,8 @@ const promptLines = 5
 func (c *joiner) waitFor(what string, needsOperator bool) {
 	c.awaited.Store(&what)
 	isTooSoon := c.lines >= promptLines && time.Since(c.lastLineAt) < logging.Interval
-	if isFirstWarning := needsOperator && !c.hasWarned; !isFirstWarning && (what == c.lastLine || isTooSoon) {
+	isFirstWarning, isRepetitive := needsOperator && !c.hasWarned, what == c.lastLine || isTooSoon
+	if isRepetitive && !isFirstWarning {
 		return
 	}
 	c.lines, c.lastLine, c.lastLineAt = c.lines+1, what, time.Now()

@@ -208,7 +208,10 @@ func (w *spaceWatch) flush(v storageView) {
 	}
 	w.setHeadroom(v)
 	hasGrown := w.appended-w.lastMeasurement.written >= w.lastMeasurement.reservedBytes()/2
-	if !w.measuring && (!w.env.now.Before(w.measureAt) || (hasGrown && w.written(v) > w.lastMeasurement.written)) {
+	if w.measuring {
+		return
+	}
+	if isOutgrown := hasGrown && w.written(v) > w.lastMeasurement.written; isOutgrown || !w.env.now.Before(w.measureAt) {
 		w.measure(v)
 	}
 }
