@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // These tests run the conformance suites on this module's own implementations.
@@ -44,7 +45,7 @@ func TestCheckSnapshotStore(t *testing.T) {
 }
 
 func TestCheckTransport(t *testing.T) {
-	t.Run("InmemTransport", func(t *testing.T) { CheckTransport(t, openInmem) })
+	t.Run("InmemTransport", func(t *testing.T) { CheckTransport(t, conformance.OpenInmem) })
 	for name, config := range map[string]raft.NetworkTransportConfig{
 		"TCP":                            {MaxPool: 3},
 		"TCP with a wide window":         {MaxPool: 3, MaxRPCsInFlight: 16},
@@ -85,7 +86,7 @@ func (o olderTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 func TestCheckTransportOfHashicorpRaft(t *testing.T) {
 	need.Slow(t)
 	CheckTransport(t, func(n int, timeout time.Duration) ([]raft.Transport, error) {
-		all, err := openInmem(n, timeout)
+		all, err := conformance.OpenInmem(n, timeout)
 		for i, trans := range all {
 			all[i] = olderTransport{trans}
 		}
@@ -93,21 +94,8 @@ func TestCheckTransportOfHashicorpRaft(t *testing.T) {
 	})
 }
 
-func openInmem(n int, timeout time.Duration) ([]raft.Transport, error) {
-	var all []raft.Transport
-	for range n {
-		_, trans := raft.NewInmemTransportWithTimeout("", timeout)
-		for _, peer := range all {
-			peer.(*raft.InmemTransport).Connect(trans.LocalAddr(), trans)
-			trans.Connect(peer.LocalAddr(), peer)
-		}
-		all = append(all, trans)
-	}
-	return all, nil
-}
-
 func TestCheckFSM(t *testing.T) {
-	command := func(rng *rand.Rand) []byte { return pattern(rng.IntN(20), rng.Uint64()) }
+	command := func(rng *rand.Rand) []byte { return conformance.Pattern(rng.IntN(20), rng.Uint64()) }
 	t.Run("MockFSM", func(t *testing.T) {
 		CheckFSM(t, func() raft.FSM { return &MockFSM{} }, command)
 	})
@@ -120,19 +108,19 @@ func TestCheckFSM(t *testing.T) {
 // for. The checks run in virtual time, so that those short timeouts cannot expire just because the
 // machine is slow.
 func TestCheckTransportOfNetwork(t *testing.T) {
-	s := transportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
+	s := conformance.TransportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
 		network := NewNetwork(1)
 		var all []raft.Transport
 		for i := range n {
-			all = append(all, network.Join(raft.ServerAddress(serverID(i))))
+			all = append(all, network.Join(raft.ServerAddress(conformance.ServerID(i))))
 		}
 		return all, nil
 	})
 	for _, c := range s {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(c.Name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 || v.skipped != "" {
-					t.Errorf("%s\nskipped: %s", v.report(c), v.skipped)
+				if v := conformance.Examine(c, t.TempDir(), conformance.CheckLimit); len(v.Findings) > 0 || v.Skipped != "" {
+					t.Errorf("%s\nskipped: %s", v.Report(c), v.Skipped)
 				}
 			})
 		})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -65,7 +66,7 @@ import (
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
-	fsmSuite(t, newFSM, command, o).test(t, o)
+	fsmSuite(t, newFSM, command, o).Test(t, &o.Options)
 }
 
 // FSMState sets the function with which [CheckFSM] extracts the state of an FSM. Two states are
@@ -76,19 +77,19 @@ func FSMState(state func(raft.FSM) any) CheckOption {
 
 // fsmSuite returns the checks of CheckFSM. The checks use t only for virtual time and child
 // processes, not to report failures.
-func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
+func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) conformance.Suite {
 	beVictim(t, command, o)
-	return bindChecks(checksFor(t, newFSM, o), func(p *probe) *fsmProbe {
-		m := &fsmProbe{probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM, deviations: o.deviations}
+	return conformance.BindChecks(checksFor(t, newFSM, o), func(p *conformance.Probe) *fsmProbe {
+		m := &fsmProbe{Probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM, deviations: o.Deviations}
 		m.newFSM = func() raft.FSM { return m.another(newFSM) }
-		p.cleanup(m.closeFSMs)
+		p.Cleanup(m.closeFSMs)
 		return m
 	})
 }
 
 // checksFor returns the checks for the interfaces that the FSMs from newFSM implement, and logs
 // which interfaces they lack.
-func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*fsmProbe] {
+func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []conformance.Check[*fsmProbe] {
 	var fsm raft.FSM
 	// The checks themselves will report an error or a panic.
 	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) })
@@ -100,7 +101,7 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 	for _, extension := range []struct {
 		name    string
 		applies bool
-		checks  []check[*fsmProbe]
+		checks  []conformance.Check[*fsmProbe]
 	}{
 		{"BatchingFSM", isBatching, batchChecks},
 		{"ConfigurationStore", isStore, configurationChecks},
@@ -114,8 +115,8 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 		}
 		t.Logf("not checked: the FSM is not a %s", extension.name)
 		for _, c := range extension.checks {
-			if o.deviations[c.name].rare { // a RareDeviation may name a check that does not run
-				delete(o.deviations, c.name)
+			if o.Deviations[c.Name].Rare { // a RareDeviation may name a check that does not run
+				delete(o.Deviations, c.Name)
 			}
 		}
 	}
@@ -126,53 +127,53 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 // Deviation for it, and must stay green although the check passes.
 func relaxed(run func(*fsmProbe)) func(*fsmProbe) {
 	return func(m *fsmProbe) {
-		m.tolerate()
+		m.Tolerate()
 		run(m)
 	}
 }
 
-var fsmChecks = []check[*fsmProbe]{
+var fsmChecks = []conformance.Check[*fsmProbe]{
 	{
-		"Commands",
-		"command takes all its randomness from rng, the commands change the FSM's state, and newFSM returns a new FSM each time",
-		"the checks below pass whatever the FSM does",
-		(*fsmProbe).checkCommands,
+		Name:      "Commands",
+		Contract:  "command takes all its randomness from rng, the commands change the FSM's state, and newFSM returns a new FSM each time",
+		Otherwise: "the checks below pass whatever the FSM does",
+		Run:       (*fsmProbe).checkCommands,
 	},
 	{
-		"Determinism",
-		"the same commands in the same order lead to the same results and the same state",
-		"the servers' FSMs differ for ever",
-		(*fsmProbe).checkDeterminism,
+		Name:      "Determinism",
+		Contract:  "the same commands in the same order lead to the same results and the same state",
+		Otherwise: "the servers' FSMs differ for ever",
+		Run:       (*fsmProbe).checkDeterminism,
 	},
 	{
-		"Clock",
-		"the same commands lead to the same results and the same state whenever they are applied",
-		"a server that was late, or was restarted, differs from the others for ever",
-		relaxed((*fsmProbe).checkClock),
+		Name:      "Clock",
+		Contract:  "the same commands lead to the same results and the same state whenever they are applied",
+		Otherwise: "a server that was late, or was restarted, differs from the others for ever",
+		Run:       relaxed((*fsmProbe).checkClock),
 	},
 	{
-		"SnapshotAndRestore",
-		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on",
-		"a server that was restarted or got a snapshot differs from the others for ever",
-		relaxed((*fsmProbe).checkRestore),
+		Name:      "SnapshotAndRestore",
+		Contract:  "an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on",
+		Otherwise: "a server that was restarted or got a snapshot differs from the others for ever",
+		Run:       relaxed((*fsmProbe).checkRestore),
 	},
 	{
-		"RestoreReplacesAll",
-		"Restore replaces the whole previous state, and all that is derived from it",
-		"a follower that installed a snapshot keeps data that the other servers have deleted",
-		relaxed((*fsmProbe).checkRestoreReplaces),
+		Name:      "RestoreReplacesAll",
+		Contract:  "Restore replaces the whole previous state, and all that is derived from it",
+		Otherwise: "a follower that installed a snapshot keeps data that the other servers have deleted",
+		Run:       relaxed((*fsmProbe).checkRestoreReplaces),
 	},
 	{
-		"SnapshotIsOfItsMoment",
-		"Persist writes the state as of the call of Snapshot, and commands before or during Persist have their usual effect",
-		"a snapshot contains commands that the log replays afterwards, so they are applied twice, or a server loses commands",
-		relaxed((*fsmProbe).checkMoment),
+		Name:      "SnapshotIsOfItsMoment",
+		Contract:  "Persist writes the state as of the call of Snapshot, and commands before or during Persist have their usual effect",
+		Otherwise: "a snapshot contains commands that the log replays afterwards, so they are applied twice, or a server loses commands",
+		Run:       relaxed((*fsmProbe).checkMoment),
 	},
 	{
-		"SnapshotChangesNothing",
-		"Snapshot, Persist and Release leave the state as it was, and Release works without a Persist",
-		"a server that takes snapshots differs from those that don't",
-		func(m *fsmProbe) {
+		Name:      "SnapshotChangesNothing",
+		Contract:  "Snapshot, Persist and Release leave the state as it was, and Release works without a Persist",
+		Otherwise: "a server that takes snapshots differs from those that don't",
+		Run: func(m *fsmProbe) {
 			with, without := m.newFSM(), m.newFSM()
 			for i := range uint64(5) {
 				log := m.log(i, 40)
@@ -184,46 +185,46 @@ var fsmChecks = []check[*fsmProbe]{
 		},
 	},
 	{
-		"PersistEndsItsSink",
-		"Persist closes the sink after writing everything, or cancels the sink and returns the error; it never closes the sink after a failed Write",
-		"a partial snapshot counts as complete and the log is compacted, so the state is lost",
-		relaxed((*fsmProbe).checkPersist),
+		Name:      "PersistEndsItsSink",
+		Contract:  "Persist closes the sink after writing everything, or cancels the sink and returns the error; it never closes the sink after a failed Write",
+		Otherwise: "a partial snapshot counts as complete and the log is compacted, so the state is lost",
+		Run:       relaxed((*fsmProbe).checkPersist),
 	},
 	{
-		"RestoreReadsAndCloses",
-		"Restore reads its stream to the end, whatever the size of each read, and closes the stream",
-		"a snapshot over a network is restored in part, or files stay open",
-		(*fsmProbe).checkReaders,
+		Name:      "RestoreReadsAndCloses",
+		Contract:  "Restore reads its stream to the end, whatever the size of each read, and closes the stream",
+		Otherwise: "a snapshot over a network is restored in part, or files stay open",
+		Run:       (*fsmProbe).checkReaders,
 	},
 	{
-		"DamagedSnapshot",
-		"Restore returns an error, and does not panic, if the snapshot is truncated or its reader fails; a later Restore of a good snapshot works",
-		"a server continues with a partial state, or crashes repeatedly although an older snapshot would work",
-		(*fsmProbe).checkDamaged,
+		Name:      "DamagedSnapshot",
+		Contract:  "Restore returns an error, and does not panic, if the snapshot is truncated or its reader fails; a later Restore of a good snapshot works",
+		Otherwise: "a server continues with a partial state, or crashes repeatedly although an older snapshot would work",
+		Run:       (*fsmProbe).checkDamaged,
 	},
 }
 
 // batchChecks apply only to a BatchingFSM.
-var batchChecks = []check[*fsmProbe]{
+var batchChecks = []conformance.Check[*fsmProbe]{
 	{
-		"ApplyBatch",
-		"ApplyBatch returns one result per entry, the same as Apply would, however the log is split into batches and even if a batch contains configurations",
-		"clients get other clients' results, and the servers' states depend on the sizes of their batches",
-		(*fsmProbe).checkBatches,
+		Name:      "ApplyBatch",
+		Contract:  "ApplyBatch returns one result per entry, the same as Apply would, however the log is split into batches and even if a batch contains configurations",
+		Otherwise: "clients get other clients' results, and the servers' states depend on the sizes of their batches",
+		Run:       (*fsmProbe).checkBatches,
 	},
 }
 
 // configurationChecks apply only to a ConfigurationStore.
-var configurationChecks = []check[*fsmProbe]{
+var configurationChecks = []conformance.Check[*fsmProbe]{
 	{
-		"StoreConfiguration",
-		"StoreConfiguration does not affect the results of commands",
-		"a server with protocol version 3 differs from those with an older one",
-		func(m *fsmProbe) {
+		Name:      "StoreConfiguration",
+		Contract:  "StoreConfiguration does not affect the results of commands",
+		Otherwise: "a server with protocol version 3 differs from those with an older one",
+		Run: func(m *fsmProbe) {
 			told, untold := m.newFSM(), m.newFSM()
 			store := told.(raft.ConfigurationStore)
 			for i := range uint64(5) {
-				store.StoreConfiguration(10_000*(i+1), newSnapshotOf(i, 1, 0).config)
+				store.StoreConfiguration(10_000*(i+1), conformance.ConfigurationOf(i))
 				log := m.log(i+1, 40)
 				m.sameResults("with configurations between the commands, and without", log, m.apply(told, log), m.apply(untold, log))
 			}
@@ -236,7 +237,7 @@ func (m *fsmProbe) checkPersist() {
 	whole := &memorySink{room: -1}
 	handle := m.handle(fsm)
 	if err := handle.Persist(whole); err != nil || !whole.closed || whole.cancelled {
-		m.errorf("Persist returns error %v and leaves the sink closed: %v, cancelled: %v; want no error and a closed sink", err, whole.closed, whole.cancelled)
+		m.Errorf("Persist returns error %v and leaves the sink closed: %v, cancelled: %v; want no error and a closed sink", err, whole.closed, whole.cancelled)
 	}
 	handle.Release()
 	size := len(whole.written)
@@ -247,7 +248,7 @@ func (m *fsmProbe) checkPersist() {
 		sink := &memorySink{room: room}
 		handle := m.handle(fsm)
 		if err := handle.Persist(sink); err == nil || sink.closed {
-			m.errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v; want an error and a cancelled sink", room, size, err, sink.closed)
+			m.Errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v; want an error and a cancelled sink", room, size, err, sink.closed)
 		}
 		handle.Release()
 	}
@@ -267,9 +268,9 @@ func (m *fsmProbe) checkReaders() {
 	} {
 		restored := m.newFSM()
 		source := &countedCloser{Reader: tt.r}
-		m.must(restoreAny(restored, source), "Restore of a stream that comes %s", tt.pieces)
+		m.Must(restoreAny(restored, source), "Restore of a stream that comes %s", tt.pieces)
 		if source.closed == 0 {
-			m.errorf("Restore has not closed its reader")
+			m.Errorf("Restore has not closed its reader")
 		}
 		m.sameState("the state restored from a stream that comes "+tt.pieces, m.state(restored), m.state(original))
 	}
@@ -279,16 +280,16 @@ func (m *fsmProbe) checkDamaged() {
 	original := m.applied(m.log(1, 300))
 	snapshot, want := m.snapshot(original), m.state(original)
 	if len(snapshot) == 0 {
-		m.skipf("the snapshot is empty")
+		m.Skipf("the snapshot is empty")
 	}
 	restored := m.newFSM()
 	attempt := func(name string, r io.Reader) {
 		source := &countedCloser{Reader: r}
 		if err := restoreAny(restored, source); err == nil && !reflect.DeepEqual(m.state(restored), want) {
-			m.errorf("Restore of a snapshot that %s returns no error, and leaves a wrong state%s", name, m.encodingHint())
+			m.Errorf("Restore of a snapshot that %s returns no error, and leaves a wrong state%s", name, m.encodingHint())
 		}
 		if source.closed == 0 {
-			m.errorf("Restore of a snapshot that %s has not closed its reader", name)
+			m.Errorf("Restore of a snapshot that %s has not closed its reader", name)
 		}
 	}
 	for _, n := range []int{0, 1, len(snapshot) / 2, len(snapshot) - 1} {
@@ -296,7 +297,7 @@ func (m *fsmProbe) checkDamaged() {
 		attempt(name, bytes.NewReader(snapshot[:n]))
 	}
 	for _, n := range []int{0, len(snapshot) / 2, len(snapshot) - 1} {
-		source := io.MultiReader(bytes.NewReader(snapshot[:n]), failingReader{})
+		source := io.MultiReader(bytes.NewReader(snapshot[:n]), conformance.FailingReader{})
 		attempt(fmt.Sprintf("can't be read after %d of %d bytes", n, len(snapshot)), source)
 	}
 	m.restore(restored, snapshot)
@@ -307,7 +308,7 @@ func (m *fsmProbe) checkBatches() {
 	single := m.newFSM().(raft.BatchingFSM)
 	log := m.log(1, 300)
 	for i := 10; i < len(log); i += 20 {
-		log[i].Type, log[i].Data = raft.LogConfiguration, raft.EncodeConfiguration(newSnapshotOf(uint64(i), 1, 0).config)
+		log[i].Type, log[i].Data = raft.LogConfiguration, raft.EncodeConfiguration(conformance.ConfigurationOf(uint64(i)))
 	}
 	var want []any
 	for _, e := range log {
@@ -333,7 +334,7 @@ func (m *fsmProbe) checkBatches() {
 
 // fsmProbe is the state of one running FSM check.
 type fsmProbe struct {
-	*probe
+	*conformance.Probe
 	t       *testing.T
 	newFSM  func() raft.FSM
 	latest  raft.FSM // the last FSM that newFSM returned
@@ -342,7 +343,7 @@ type fsmProbe struct {
 	stateOf func(raft.FSM) any // extracts the state to compare; if nil, snapshots are compared
 	openFSM func(dir string) (raft.DurableFSM, error)
 
-	deviations map[string]deviation
+	deviations map[string]conformance.Deviation
 }
 
 // log generates size log entries with commands from the user's workload; equal seeds give equal
@@ -351,7 +352,7 @@ func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log
 	for i := range uint64(size) {
-		e := logEntry(10_000*seed+i+1, 1)
+		e := conformance.LogEntry(10_000*seed+i+1, 1)
 		e.Type, e.Extensions, e.Data = raft.LogCommand, nil, bytes.Clone(m.command(rng))
 		log = append(log, e)
 	}
@@ -379,10 +380,10 @@ func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 		batch = append(batch, sim.OwnEntry(e))
 	}
 	results := fsm.ApplyBatch(batch)
-	m.progress.Add(1)
+	m.Progress.Add(1)
 	m.refuseHalt(log, results...)
 	if len(results) != len(log) {
-		m.fatalf("ApplyBatch returns %d results for %d entries", len(results), len(log))
+		m.Fatalf("ApplyBatch returns %d results for %d entries", len(results), len(log))
 	}
 	return results
 }
@@ -390,23 +391,23 @@ func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 // refuseHalt fails the check if the FSM has returned a raft.Halt for any of the log entries.
 func (m *fsmProbe) refuseHalt(log []*raft.Log, results ...any) {
 	if h, i := private.FindHalt(results); h != nil {
-		m.fatalf("the FSM halts at the command %s: %v\nThat would stop every server. For a command that all servers reject alike, return an ordinary response.",
-			shorten(log[min(i, len(log)-1)].Data), h.Cause)
+		m.Fatalf("the FSM halts at the command %s: %v\nThat would stop every server. For a command that all servers reject alike, return an ordinary response.",
+			conformance.Shorten(log[min(i, len(log)-1)].Data), h.Cause)
 	}
 }
 
 func (m *fsmProbe) handle(fsm raft.FSM) raft.FSMSnapshot {
 	handle, err := fsm.Snapshot()
-	m.must(err, "Snapshot")
+	m.Must(err, "Snapshot")
 	if handle == nil {
-		m.fatalf("Snapshot returns nil and no error; it must return a snapshot or an error")
+		m.Fatalf("Snapshot returns nil and no error; it must return a snapshot or an error")
 	}
 	return handle
 }
 
 func (m *fsmProbe) persist(handle raft.FSMSnapshot) []byte {
 	sink := &memorySink{room: -1}
-	m.must(handle.Persist(sink), "Persist")
+	m.Must(handle.Persist(sink), "Persist")
 	return sink.written
 }
 
@@ -418,7 +419,7 @@ func (m *fsmProbe) snapshot(fsm raft.FSM) []byte {
 }
 
 func (m *fsmProbe) restore(fsm raft.FSM, snapshot []byte) {
-	m.must(restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))), "Restore")
+	m.Must(restoreAny(fsm, io.NopCloser(bytes.NewReader(snapshot))), "Restore")
 }
 
 // restored returns a new FSM that has restored a snapshot.
@@ -444,7 +445,7 @@ func (m *fsmProbe) state(fsm raft.FSM) any {
 func (m *fsmProbe) sameState(what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		x, y := sim.Apart(got, want)
-		m.errorf("%s is %s, want %s%s", what, x, y, m.encodingHint())
+		m.Errorf("%s is %s, want %s%s", what, x, y, m.encodingHint())
 	}
 }
 
@@ -483,7 +484,7 @@ func encodingHint(remedy string) string {
 // where describes the two FSMs.
 func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	if diff := resultsApart(log, a, b); diff != "" {
-		m.errorf("%s: %s", where, diff)
+		m.Errorf("%s: %s", where, diff)
 	}
 }
 

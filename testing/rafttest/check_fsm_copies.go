@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -58,7 +59,7 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 			time.Sleep(age)
 			outside := m.made
 			m.made = nil
-			<-m.spawn(func() {
+			<-m.Spawn(func() {
 				defer m.closeFSMs() // an FSM made in a bubble must be closed there
 				do()
 			})
@@ -72,7 +73,7 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 // same results and state.
 func (m *fsmProbe) checkDeterminism() {
 	if diff := m.effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
-		m.errorf("%s\n%s%s", diff, usualCauses, m.encodingHint())
+		m.Errorf("%s\n%s%s", diff, usualCauses, m.encodingHint())
 	}
 }
 
@@ -83,7 +84,7 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	gap, diff := muchLater, m.effectsApart(log, early, late)
-	if diff == "" && !m.deviations["Clock"].rare {
+	if diff == "" && !m.deviations["Clock"].Rare {
 		// Both dates lie before any deadline that a command is likely to carry, so try next year too.
 		// Only results count there, because an FSM may rightly drop or hide what has expired.
 		gap += time.Since(bubbleStart)
@@ -97,9 +98,9 @@ func (m *fsmProbe) checkClock() {
 		return
 	}
 	if m.effectsApart(log, early, early) != "" {
-		m.skipf("two FSMs differ even without a time gap; see the check Determinism")
+		m.Skipf("two FSMs differ even without a time gap; see the check Determinism")
 	}
-	m.errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
+	m.Errorf("now and %d days later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.",
 		gap/(24*time.Hour), diff)
 }
 
@@ -111,7 +112,7 @@ var premises = []string{"Determinism", "SnapshotAndRestore", "RestoreReplacesAll
 // row. It ignores FSMs that differ anyway, which is for the check Determinism to report.
 func (m *fsmProbe) reportIfRepeatable(find func() string) {
 	deviates := func(check string) bool { _, ok := m.deviations[check]; return ok }
-	if m.failed() || slices.ContainsFunc(premises, deviates) {
+	if m.Failed() || slices.ContainsFunc(premises, deviates) {
 		return
 	}
 	attempt := func() string {
@@ -119,7 +120,7 @@ func (m *fsmProbe) reportIfRepeatable(find func() string) {
 		return find()
 	}
 	if diff := attempt(); diff != "" && attempt() != "" && m.effectsApart(m.log(1, 300), m.effect, m.effect) == "" {
-		m.errorf("%s%s", diff, m.encodingHint())
+		m.Errorf("%s%s", diff, m.encodingHint())
 	}
 }
 
@@ -138,7 +139,7 @@ func (m *fsmProbe) effectsApart(log []*raft.Log, one, other func([]*raft.Log) ef
 		return !reflect.DeepEqual(one(log[:i+1]).state, other(log[:i+1]).state)
 	})
 	x, y := sim.Apart(a.state, b.state)
-	return fmt.Sprintf("the states first differ after command %d, %s: one is %s, the other is %s", at+1, shorten(log[at].Data), x, y)
+	return fmt.Sprintf("the states first differ after command %d, %s: one is %s, the other is %s", at+1, conformance.Shorten(log[at].Data), x, y)
 }
 
 // resultsApart describes the first command whose results differ between a and b, or returns "".
@@ -146,7 +147,7 @@ func resultsApart(log []*raft.Log, a, b []any) string {
 	for i := range min(len(a), len(b)) { // an FSM that panicked has fewer results
 		if !sim.SameResult(a[i], b[i]) {
 			x, y := sim.Apart(a[i], b[i])
-			return fmt.Sprintf("command %d, %s, has the results %s and %s", i+1, shorten(log[i].Data), x, y)
+			return fmt.Sprintf("command %d, %s, has the results %s and %s", i+1, conformance.Shorten(log[i].Data), x, y)
 		}
 	}
 	return ""
@@ -158,11 +159,11 @@ func (m *fsmProbe) checkCommands() {
 	log, again := m.log(1, 300), m.log(1, 300)
 	for i, e := range log {
 		if !bytes.Equal(e.Data, again[i].Data) {
-			m.fatalf("command returns %s, and then %s for the same random numbers; it must take all its randomness from rng", shorten(e.Data), shorten(again[i].Data))
+			m.Fatalf("command returns %s, and then %s for the same random numbers; it must take all its randomness from rng", conformance.Shorten(e.Data), conformance.Shorten(again[i].Data))
 		}
 	}
 	if empty, full := m.effect(nil), m.effect(log); reflect.DeepEqual(empty.state, full.state) {
-		m.errorf("%d commands, such as %s, leave the state of the FSM as it was, so the other checks prove nothing; use FSMState if snapshots do not contain the state", len(log), shorten(log[0].Data))
+		m.Errorf("%d commands, such as %s, leave the state of the FSM as it was, so the other checks prove nothing; use FSMState if snapshots do not contain the state", len(log), conformance.Shorten(log[0].Data))
 	}
 }
 
@@ -171,11 +172,11 @@ func (m *fsmProbe) checkCommands() {
 func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	fsm := newFSM()
 	if fsm == nil {
-		m.fatalf("newFSM returns nil")
+		m.Fatalf("newFSM returns nil")
 	}
 	if v := reflect.ValueOf(fsm); v.Kind() == reflect.Pointer && v.Type().Elem().Size() > 0 {
 		if fsm == m.latest {
-			m.fatalf("newFSM returns the same FSM again; it must return a new FSM for each server")
+			m.Fatalf("newFSM returns the same FSM again; it must return a new FSM for each server")
 		}
 		m.latest = fsm
 	}
@@ -190,7 +191,7 @@ func (m *fsmProbe) closeFSMs() { m.closeFSMsAfter(0) }
 func (m *fsmProbe) closeFSMsAfter(n int) {
 	for _, fsm := range m.made[n:] {
 		if err := sim.CloseFSM(fsm); err != nil {
-			m.errorf("Close: %v", err)
+			m.Errorf("Close: %v", err)
 		}
 	}
 	m.made = m.made[:n]
@@ -201,11 +202,11 @@ func (m *fsmProbe) closeFSMsAfter(n int) {
 func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 	defer func() {
 		if v := recover(); v != nil {
-			m.fatalf("Apply panics at the command %s: %v\n%s", shorten(e.Data), v, debug.Stack())
+			m.Fatalf("Apply panics at the command %s: %v\n%s", conformance.Shorten(e.Data), v, debug.Stack())
 		}
 	}()
 	result := fsm.Apply(sim.OwnEntry(e))
-	m.progress.Add(1)
+	m.Progress.Add(1)
 	m.refuseHalt([]*raft.Log{e}, result)
 	return result
 }

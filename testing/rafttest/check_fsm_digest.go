@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -15,18 +16,18 @@ import (
 // are equal.
 
 // digestChecks are the checks that apply only to a ComparableFSM.
-var digestChecks = []check[*fsmProbe]{
+var digestChecks = []conformance.Check[*fsmProbe]{
 	{
-		"DigestOfCopies",
-		"FSMs that have applied the same commands have the same scheme and sum, regardless of timing and batching",
-		"healthy servers are reported as diverged",
-		(*fsmProbe).checkDigestOfCopies,
+		Name:      "DigestOfCopies",
+		Contract:  "FSMs that have applied the same commands have the same scheme and sum, regardless of timing and batching",
+		Otherwise: "healthy servers are reported as diverged",
+		Run:       (*fsmProbe).checkDigestOfCopies,
 	},
 	{
-		"DigestAfterRestore",
-		"an FSM that restores another FSM's snapshot has the same digest, regardless of its previous state and log position",
-		"a server that was restarted or got a snapshot is reported as diverged",
-		func(m *fsmProbe) {
+		Name:      "DigestAfterRestore",
+		Contract:  "an FSM that restores another FSM's snapshot has the same digest, regardless of its previous state and log position",
+		Otherwise: "a server that was restarted or got a snapshot is reported as diverged",
+		Run: func(m *fsmProbe) {
 			used := m.newFSM()
 			m.apply(used, m.log(3, 100))
 			for _, size := range []int{300, 1, 0} {
@@ -44,22 +45,22 @@ var digestChecks = []check[*fsmProbe]{
 		},
 	},
 	{
-		"DigestIsOfItsMoment",
-		"sum returns the digest of the state as of the call of Digest, even if commands are applied before or during sum",
-		"servers under load are reported as diverged",
-		(*fsmProbe).checkDigestMoment,
+		Name:      "DigestIsOfItsMoment",
+		Contract:  "sum returns the digest of the state as of the call of Digest, even if commands are applied before or during sum",
+		Otherwise: "servers under load are reported as diverged",
+		Run:       (*fsmProbe).checkDigestMoment,
 	},
 	{
-		"DigestFollowsTheState",
-		"under one scheme, different states have different sums and equal states have equal sums",
-		"a server that has diverged counts as equal, or is never compared",
-		(*fsmProbe).checkDigestFollows,
+		Name:      "DigestFollowsTheState",
+		Contract:  "under one scheme, different states have different sums and equal states have equal sums",
+		Otherwise: "a server that has diverged counts as equal, or is never compared",
+		Run:       (*fsmProbe).checkDigestFollows,
 	},
 	{
-		"DigestChangesNothing",
-		"Digest and sum leave the state as it was, and sum releases the captured state even if its context is cancelled",
-		"a comparison makes servers differ, or the next Restore hangs",
-		func(m *fsmProbe) {
+		Name:      "DigestChangesNothing",
+		Contract:  "Digest and sum leave the state as it was, and sum releases the captured state even if its context is cancelled",
+		Otherwise: "a comparison makes servers differ, or the next Restore hangs",
+		Run: func(m *fsmProbe) {
 			with, without := m.newFSM(), m.newFSM()
 			cancelled, cancel := context.WithCancel(context.Background())
 			cancel()
@@ -88,14 +89,14 @@ func (m *fsmProbe) capture(fsm raft.FSM) (string, func(context.Context) ([]byte,
 	digesting, _ := asComparable(fsm)
 	scheme, sum := digesting.Digest()
 	if sum == nil {
-		m.fatalf("Digest returns no function")
+		m.Fatalf("Digest returns no function")
 	}
 	return scheme, sum
 }
 
 func (m *fsmProbe) compute(scheme string, sum func(context.Context) ([]byte, error)) fsmDigest {
 	result, err := sum(context.Background())
-	m.must(err, "the sum of Digest")
+	m.Must(err, "the sum of Digest")
 	return fsmDigest{scheme, string(result)}
 }
 
@@ -103,7 +104,7 @@ func (m *fsmProbe) digest(fsm raft.FSM) fsmDigest { return m.compute(m.capture(f
 
 func (m *fsmProbe) sameDigest(when string, got, want fsmDigest) {
 	if got != want {
-		m.errorf("the digest %s is %v, want %v", when, got, want)
+		m.Errorf("the digest %s is %v, want %v", when, got, want)
 	}
 }
 
@@ -132,7 +133,7 @@ func (m *fsmProbe) checkDigestMoment() {
 	scheme, sum := m.capture(fsm)
 	before, meanwhile := m.log(2, 50), m.log(3, 300)
 	isAhead := make(chan struct{})
-	done := m.spawn(func() {
+	done := m.Spawn(func() {
 		m.apply(fsm, before)
 		close(isAhead)
 		m.apply(fsm, meanwhile)
@@ -160,14 +161,14 @@ func (m *fsmProbe) checkDigestFollows() {
 		m.applyOne(a, e)
 		m.applyOne(b, other)
 		x, y := m.digest(a), m.digest(b)
-		commands := fmt.Sprintf("the commands %s and %s", shorten(e.Data), shorten(other.Data))
+		commands := fmt.Sprintf("the commands %s and %s", conformance.Shorten(e.Data), conformance.Shorten(other.Data))
 		switch isSame := reflect.DeepEqual(m.state(a), m.state(b)); {
 		case x.scheme != y.scheme:
-			m.fatalf("%s lead to the schemes %q and %q", commands, x.scheme, y.scheme)
+			m.Fatalf("%s lead to the schemes %q and %q", commands, x.scheme, y.scheme)
 		case isSame && x != y:
-			m.fatalf("%s lead to one state, but to the digests %v and %v", commands, x, y)
+			m.Fatalf("%s lead to one state, but to the digests %v and %v", commands, x, y)
 		case !isSame && x == y:
-			m.fatalf("%s lead to different states, but both to the digest %v; if the states differ only in their encoding, use FSMState", commands, x)
+			m.Fatalf("%s lead to different states, but both to the digest %v; if the states differ only in their encoding, use FSMState", commands, x)
 		}
 	}
 }

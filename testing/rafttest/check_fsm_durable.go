@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // This file checks that a DurableFSM reports the index and term of its last durable entry
@@ -33,34 +34,34 @@ func FSMDirectory(open func(dir string) (raft.DurableFSM, error)) CheckOption {
 }
 
 // durableChecks are the checks that apply only to a DurableFSM.
-var durableChecks = []check[*fsmProbe]{
+var durableChecks = []conformance.Check[*fsmProbe]{
 	{
-		"LastDurable",
-		"LastDurable returns the index and term of an applied entry, and never goes backward, except that after RestoreAt it returns the position given to RestoreAt",
-		"a start skips entries, or applies them twice",
-		(*fsmProbe).checkLastDurable,
+		Name:      "LastDurable",
+		Contract:  "LastDurable returns the index and term of an applied entry, and never goes backward, except that after RestoreAt it returns the position given to RestoreAt",
+		Otherwise: "a start skips entries, or applies them twice",
+		Run:       (*fsmProbe).checkLastDurable,
 	},
 	{
-		"KilledInApply",
-		"if the process is killed during Apply, the state on disk includes exactly the entries up to LastDurable",
-		"a server that was killed differs from the others for ever",
-		func(m *fsmProbe) { m.checkKilledApplying(callApply) },
+		Name:      "KilledInApply",
+		Contract:  "if the process is killed during Apply, the state on disk includes exactly the entries up to LastDurable",
+		Otherwise: "a server that was killed differs from the others for ever",
+		Run:       func(m *fsmProbe) { m.checkKilledApplying(callApply) },
 	},
 	{
-		"KilledInRestoreAt",
-		"if the process is killed during RestoreAt, the state on disk is the old state, the new state or empty, and LastDurable matches it",
-		"a server continues with a partial state",
-		(*fsmProbe).checkKilledRestoring,
+		Name:      "KilledInRestoreAt",
+		Contract:  "if the process is killed during RestoreAt, the state on disk is the old state, the new state or empty, and LastDurable matches it",
+		Otherwise: "a server continues with a partial state",
+		Run:       (*fsmProbe).checkKilledRestoring,
 	},
 }
 
 // durableBatchChecks apply only to a DurableFSM that is a BatchingFSM.
-var durableBatchChecks = []check[*fsmProbe]{
+var durableBatchChecks = []conformance.Check[*fsmProbe]{
 	{
-		"KilledInApplyBatch",
-		"if the process is killed during ApplyBatch, the state on disk includes exactly the entries up to LastDurable",
-		"a server that was killed differs from the others for ever",
-		func(m *fsmProbe) { m.checkKilledApplying(callApplyBatch) },
+		Name:      "KilledInApplyBatch",
+		Contract:  "if the process is killed during ApplyBatch, the state on disk includes exactly the entries up to LastDurable",
+		Otherwise: "a server that was killed differs from the others for ever",
+		Run:       func(m *fsmProbe) { m.checkKilledApplying(callApplyBatch) },
 	},
 }
 
@@ -69,14 +70,14 @@ type entryPosition struct{ Index, Term uint64 }
 
 func (m *fsmProbe) lastDurable(fsm raft.DurableFSM) entryPosition {
 	index, term, err := fsm.LastDurable()
-	m.must(err, "LastDurable")
+	m.Must(err, "LastDurable")
 	return entryPosition{index, term}
 }
 
 func (m *fsmProbe) checkLastDurable() {
 	fsm := m.newFSM().(raft.DurableFSM)
 	if last := m.lastDurable(fsm); last != (entryPosition{}) {
-		m.fatalf("LastDurable of a new FSM returns %+v", last)
+		m.Fatalf("LastDurable of a new FSM returns %+v", last)
 	}
 	known := map[entryPosition]bool{{}: true}
 	var before entryPosition
@@ -85,16 +86,16 @@ func (m *fsmProbe) checkLastDurable() {
 		known[entryPosition{e.Index, e.Term}] = true
 		last := m.lastDurable(fsm)
 		if !known[last] || last.Index < before.Index {
-			m.fatalf("after entry %d of term %d LastDurable returns %+v, and before it returned %+v; want an applied entry, and no earlier one", e.Index, e.Term, last, before)
+			m.Fatalf("after entry %d of term %d LastDurable returns %+v, and before it returned %+v; want an applied entry, and no earlier one", e.Index, e.Term, last, before)
 		}
 		before = last
 	}
 	snapshot := m.snapshot(fsm)
 	// A snapshot from a diverged history may have a lower index and term.
 	for _, at := range []entryPosition{{1000, 9}, {7, 1}} {
-		m.must(fsm.RestoreAt(io.NopCloser(bytes.NewReader(snapshot)), at.Index, at.Term), "RestoreAt")
+		m.Must(fsm.RestoreAt(io.NopCloser(bytes.NewReader(snapshot)), at.Index, at.Term), "RestoreAt")
 		if last := m.lastDurable(fsm); last != at {
-			m.errorf("after RestoreAt with %+v LastDurable returns %+v", at, last)
+			m.Errorf("after RestoreAt with %+v LastDurable returns %+v", at, last)
 		}
 	}
 }
@@ -122,12 +123,12 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 	dir := m.directory()
 	reference, applied, log := m.newFSM(), uint64(0), m.durableLog(victimLog)
 	start := time.Now()
-	isWorthMore := func() bool { return !m.failed() && time.Since(start) < killTime && applied < victimLog/2 }
+	isWorthMore := func() bool { return !m.Failed() && time.Since(start) < killTime && applied < victimLog/2 }
 	for round := 0; round < rounds || round < maxRounds && isWorthMore(); round++ {
 		m.kill(victim{Call: call, Directory: dir})
 		m.reopen(dir, func(fsm raft.DurableFSM, last entryPosition) {
 			if last.Index > victimLog || last.Index > 0 && log[last.Index-1].Term != last.Term || last.Index < applied {
-				m.fatalf("LastDurable returns %+v, which is not an entry of the log, or is before the index %d that it returned earlier", last, applied)
+				m.Fatalf("LastDurable returns %+v, which is not an entry of the log, or is before the index %d that it returned earlier", last, applied)
 			}
 			m.apply(reference, log[applied:last.Index])
 			applied = last.Index
@@ -138,11 +139,11 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 			}
 		})
 	}
-	if m.failed() {
-		m.errorf("If the other checks pass, the index is probably stored apart from the state. Write both in one transaction.")
+	if m.Failed() {
+		m.Errorf("If the other checks pass, the index is probably stored apart from the state. Write both in one transaction.")
 	}
 	if applied == 0 {
-		m.errorf("nothing is on disk after several processes, which made several calls each: the FSM is not durable, or flushes too rarely to be checked")
+		m.Errorf("nothing is on disk after several processes, which made several calls each: the FSM is not durable, or flushes too rarely to be checked")
 	}
 }
 
@@ -154,8 +155,8 @@ func (m *fsmProbe) checkKilledRestoring() {
 		m.apply(original, m.durableLog(size))
 		// Deliberately unlike the index and term of any entry that the snapshot covers.
 		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)}
-		file := filepath.Join(m.dir, fmt.Sprint("snapshot", i))
-		m.must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
+		file := filepath.Join(m.Dir, fmt.Sprint("snapshot", i))
+		m.Must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
 		v.Snapshots = append(v.Snapshots, victimSnapshot{file, at})
 		want[at] = m.state(original)
 	}
@@ -164,7 +165,7 @@ func (m *fsmProbe) checkKilledRestoring() {
 		m.reopen(v.Directory, func(fsm raft.DurableFSM, last entryPosition) {
 			state, ok := want[last]
 			if !ok {
-				m.fatalf("LastDurable returns %+v when the process was killed within RestoreAt, which was given %+v", last, v.Snapshots)
+				m.Fatalf("LastDurable returns %+v when the process was killed within RestoreAt, which was given %+v", last, v.Snapshots)
 			}
 			m.sameState(fmt.Sprintf("LastDurable returns %+v, but the state found after the process was killed within RestoreAt", last), m.state(fsm), state)
 		})
@@ -175,10 +176,10 @@ func (m *fsmProbe) checkKilledRestoring() {
 // FSMDirectory was not given.
 func (m *fsmProbe) directory() string {
 	if m.openFSM == nil {
-		m.skipf("the option FSMDirectory is missing")
+		m.Skipf("the option FSMDirectory is missing")
 	}
-	dir := filepath.Join(m.dir, "fsm")
-	m.must(os.Mkdir(dir, 0o700), "make a directory")
+	dir := filepath.Join(m.Dir, "fsm")
+	m.Must(os.Mkdir(dir, 0o700), "make a directory")
 	return dir
 }
 
@@ -186,10 +187,10 @@ func (m *fsmProbe) directory() string {
 // term of its last durable entry, and closes the FSM.
 func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryPosition)) {
 	fsm, err := m.openFSM(dir)
-	m.must(err, "open the FSM after its process was killed")
+	m.Must(err, "open the FSM after its process was killed")
 	defer func() {
 		if c, ok := fsm.(io.Closer); ok {
-			m.must(c.Close(), "close")
+			m.Must(c.Close(), "close")
 		}
 	}()
 	look(fsm, m.lastDurable(fsm))
@@ -229,7 +230,7 @@ const (
 func (m *fsmProbe) kill(v victim) {
 	v.Calls, v.Moment = 2+rand.IntN(8), rand.Float64()
 	task, err := json.Marshal(v)
-	m.must(err, "encode")
+	m.Must(err, "encode")
 	var test []string
 	for element := range strings.SplitSeq(m.t.Name(), "/") {
 		test = append(test, "^"+regexp.QuoteMeta(element)+"$")
@@ -237,7 +238,7 @@ func (m *fsmProbe) kill(v victim) {
 	cmd := exec.Command(os.Args[0], "-test.run="+strings.Join(test, "/"), "-test.timeout=1m")
 	cmd.Env = append(os.Environ(), victimKey+"="+string(task))
 	if out, _ := cmd.CombinedOutput(); !bytes.Contains(out, []byte(lastWords)) {
-		m.fatalf("the child process that was to be killed during %s has exited by itself:\n%s", v.Call, out)
+		m.Fatalf("the child process that was to be killed during %s has exited by itself:\n%s", v.Call, out)
 	}
 }
 

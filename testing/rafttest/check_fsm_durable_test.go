@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // fileFSM is a DurableFSM that stores the state of a tableFSM in a file. The field fault names a
@@ -157,7 +158,7 @@ func TestCheckFSMFindsDurableFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testFaults(t, []fault{{name: "", found: found, suite: fsmSuite(t, func() raft.FSM { return newFile(name) }, tableCommand, &checkOptions{openFSM: func(dir string) (raft.DurableFSM, error) { return openFile(dir, name) }})}})
+			conformance.TestFaults(t, []conformance.Fault{{Name: "", Found: found, Suite: fsmSuite(t, func() raft.FSM { return newFile(name) }, tableCommand, &checkOptions{openFSM: func(dir string) (raft.DurableFSM, error) { return openFile(dir, name) }})}})
 		})
 	}
 }

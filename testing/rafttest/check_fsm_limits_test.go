@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // This file tests the limits of what CheckFSM asks of a right FSM and its surroundings.
@@ -172,9 +173,9 @@ func TestSearchForADifferenceKeepsFewFSMsOpen(t *testing.T) {
 			return nil
 		}}), func() { open-- }}
 	}
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
-		found: map[string]string{"Determinism": "the states first differ after command 1,"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
+		Found: map[string]string{"Determinism": "the states first differ after command 1,"},
 	}})
 	if mostOpen > 8 {
 		t.Errorf("%d FSMs were open at once", mostOpen)
@@ -190,8 +191,8 @@ func TestDeviationsForRelaxedChecksMayPass(t *testing.T) {
 	newFSM := func() raft.FSM { return newTable(&tableFSM{}) }
 	CheckFSM(t, newFSM, tableCommand, options...)
 	for _, c := range fsmSuite(t, newFSM, tableCommand, &checkOptions{}) {
-		if examine(c, t.TempDir(), checkLimit).hasTolerated != slices.Contains(relaxed, c.name) {
-			t.Errorf("a Deviation for %s is treated wrongly if the check passes", c.name)
+		if conformance.Examine(c, t.TempDir(), conformance.CheckLimit).HasTolerated != slices.Contains(relaxed, c.Name) {
+			t.Errorf("a Deviation for %s is treated wrongly if the check passes", c.Name)
 		}
 	}
 }

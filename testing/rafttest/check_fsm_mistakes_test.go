@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftonce"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // auction keeps the bids for some items, each request once. habit names what it does unusually.
@@ -152,11 +153,11 @@ func newAuction(habit string) *auction {
 }
 
 // auctionSuite returns the checks of an auction, whose state is what its clients see.
-func auctionSuite(t *testing.T, habit string, user uint64) suite {
+func auctionSuite(t *testing.T, habit string, user uint64) conformance.Suite {
 	return auctionSuiteOf(t, habit, auctionCommand(user))
 }
 
-func auctionSuiteOf(t *testing.T, habit string, command func(*rand.Rand) []byte) suite {
+func auctionSuiteOf(t *testing.T, habit string, command func(*rand.Rand) []byte) conformance.Suite {
 	newFSM := func() raft.FSM { return newAuction(habit) }
 	return fsmSuite(t, newFSM, command, &checkOptions{fsmState: func(fsm raft.FSM) any {
 		items := maps.Clone(fsm.(*auction).state.Items)
@@ -168,7 +169,7 @@ func auctionSuiteOf(t *testing.T, habit string, command func(*rand.Rand) []byte)
 }
 
 func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
-	var faults []fault
+	var faults []conformance.Fault
 	for habit, found := range map[string]map[string]string{
 		"copies shallowly":            {"SnapshotIsOfItsMoment": "shares memory"},
 		"refuses during a snapshot":   {"SnapshotIsOfItsMoment": "drops or refuses"},
@@ -177,10 +178,10 @@ func TestCheckFSMFindsMistakesWithAnyWorkload(t *testing.T) {
 		"reads the clock":             {"Clock": "reads the clock"},
 	} {
 		for user := range uint64(6) {
-			faults = append(faults, fault{name: fmt.Sprint(habit, "/", user), found: found, suite: auctionSuite(t, habit, user)})
+			faults = append(faults, conformance.Fault{Name: fmt.Sprint(habit, "/", user), Found: found, Suite: auctionSuite(t, habit, user)})
 		}
 	}
-	testFaults(t, faults)
+	conformance.TestFaults(t, faults)
 }
 
 // Each history begins with 100 commands that overwrite what Restore has left.
@@ -192,9 +193,9 @@ func TestCheckFSMFindsLeftoversAfterALongSetUp(t *testing.T) {
 		}
 		return auctionCommand(0)(rng)
 	}
-	testFaults(t, []fault{{
-		suite: auctionSuiteOf(t, "keeps its count", command),
-		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: auctionSuiteOf(t, "keeps its count", command),
+		Found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
 	}})
 }
 
@@ -204,14 +205,14 @@ func retrying(command func(*rand.Rand) []byte) func(*rand.Rand) []byte {
 }
 
 func TestCheckFSMFindsForgottenRequestIDsIfTheWorkloadRetries(t *testing.T) {
-	var faults []fault
+	var faults []conformance.Fault
 	for user := range uint64(6) {
 		command := retrying(auctionCommand(user))
 		passes(t, auctionSuiteOf(t, "", command), "SnapshotAndRestore")
 		found := map[string]string{"SnapshotAndRestore": "again"}
-		faults = append(faults, fault{name: fmt.Sprint(user), found: found, suite: auctionSuiteOf(t, "forgets requests", command)})
+		faults = append(faults, conformance.Fault{Name: fmt.Sprint(user), Found: found, Suite: auctionSuiteOf(t, "forgets requests", command)})
 	}
-	testFaults(t, faults)
+	conformance.TestFaults(t, faults)
 }
 
 // ticketCounter counts each ticket once.
@@ -248,12 +249,12 @@ func TestCheckFSMFindsForgottenTicketsIfTheWorkloadRetries(t *testing.T) {
 		ticket := raftonce.TicketForTest(rng)
 		return ticket[:]
 	})
-	checks := func(forgets bool) suite {
+	checks := func(forgets bool) conformance.Suite {
 		options := &checkOptions{fsmState: func(fsm raft.FSM) any { return fsm.(*ticketCounter).Count }}
 		return fsmSuite(t, func() raft.FSM { return &ticketCounter{forgets: forgets} }, command, options)
 	}
 	passes(t, checks(false), "SnapshotAndRestore")
-	testFaults(t, []fault{{suite: checks(true), found: map[string]string{"SnapshotAndRestore": "has the results"}}})
+	conformance.TestFaults(t, []conformance.Fault{{Suite: checks(true), Found: map[string]string{"SnapshotAndRestore": "has the results"}}})
 }
 
 // fussyAuction declines most snapshots, but none that the checks insist on.
@@ -267,13 +268,13 @@ func (f fussyAuction) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 func TestCheckFSMGoesOnAfterADeclinedSnapshot(t *testing.T) {
-	checks := func(habit string) suite {
+	checks := func(habit string) conformance.Suite {
 		return fsmSuite(t, func() raft.FSM { return fussyAuction{newAuction(habit)} }, auctionCommand(0), &checkOptions{})
 	}
 	passes(t, checks(""), "RestoreReplacesAll, SnapshotIsOfItsMoment")
-	testFaults(t, []fault{
-		{suite: checks("keeps its count"), found: map[string]string{"RestoreReplacesAll": "derived from the old state"}},
-		{suite: checks("refuses during a snapshot"), found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"}},
+	conformance.TestFaults(t, []conformance.Fault{
+		{Suite: checks("keeps its count"), Found: map[string]string{"RestoreReplacesAll": "derived from the old state"}},
+		{Suite: checks("refuses during a snapshot"), Found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"}},
 	})
 }
 
@@ -299,9 +300,9 @@ func TestCheckFSMFindsLeftoversThatLackWhatASnapshotBrings(t *testing.T) {
 	command := func(rng *rand.Rand) []byte {
 		return fmt.Appendf(nil, "%s <%d>", []string{"add", "has"}[rng.IntN(2)], rng.IntN(100))
 	}
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, command, &checkOptions{}),
-		found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: fsmSuite(t, newFSM, command, &checkOptions{}),
+		Found: map[string]string{"RestoreReplacesAll": "derived from the old state"},
 	}})
 }
 
@@ -312,9 +313,9 @@ func TestCheckFSMFindsALateCommandThatReadsTheClock(t *testing.T) {
 		lengths[rng]++
 		return fmt.Appendf(nil, "offer item%d 2020 %x", lengths[rng]%299, rng.Uint64())
 	}
-	testFaults(t, []fault{{
-		suite: auctionSuiteOf(t, "reads the clock", command),
-		found: map[string]string{"Clock": "reads the clock"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: auctionSuiteOf(t, "reads the clock", command),
+		Found: map[string]string{"Clock": "reads the clock"},
 	}})
 }
 
@@ -331,7 +332,7 @@ func TestCheckFSMPassesUnusualFSMs(t *testing.T) {
 
 // The snapshot shares an item only until the next offer, and few commands change one in place.
 func TestCheckFSMFindsAShallowCopyByARareCommand(t *testing.T) {
-	var faults []fault
+	var faults []conformance.Fault
 	for user := range uint64(10) {
 		command := func(rng *rand.Rand) []byte {
 			rng = rand.New(rand.NewPCG(rng.Uint64(), user))
@@ -342,9 +343,9 @@ func TestCheckFSMFindsAShallowCopyByARareCommand(t *testing.T) {
 			return fmt.Appendf(nil, "%s item 2020 %x", verb, rng.Uint64())
 		}
 		found := map[string]string{"SnapshotIsOfItsMoment": "shares memory"}
-		faults = append(faults, fault{name: fmt.Sprint(user), found: found, suite: auctionSuiteOf(t, "copies shallowly", command)})
+		faults = append(faults, conformance.Fault{Name: fmt.Sprint(user), Found: found, Suite: auctionSuiteOf(t, "copies shallowly", command)})
 	}
-	testFaults(t, faults)
+	conformance.TestFaults(t, faults)
 }
 
 // batchingAuction refuses commands during a snapshot, but only in the method that a server calls.
@@ -361,9 +362,9 @@ func (f batchingAuction) ApplyBatch(log []*raft.Log) (results []any) {
 
 func TestCheckFSMAppliesBatchesDuringASnapshot(t *testing.T) {
 	newFSM := func() raft.FSM { return batchingAuction{newAuction("")} }
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{}),
-		found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: fsmSuite(t, newFSM, auctionCommand(0), &checkOptions{}),
+		Found: map[string]string{"SnapshotIsOfItsMoment": "drops or refuses"},
 	}})
 }
 
@@ -451,14 +452,14 @@ func TestFSMMayRefuseAHistoryThatItsServiceNeverHas(t *testing.T) {
 }
 
 // passes runs some checks of a suite.
-func passes(t *testing.T, s suite, checks string) {
+func passes(t *testing.T, s conformance.Suite, checks string) {
 	t.Helper()
 	for _, c := range s {
-		if !strings.Contains(checks, c.name) {
+		if !strings.Contains(checks, c.Name) {
 			continue
 		}
-		if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 {
-			t.Errorf("%s fails: %s", c.name, v.report(c))
+		if v := conformance.Examine(c, t.TempDir(), conformance.CheckLimit); len(v.Findings) > 0 {
+			t.Errorf("%s fails: %s", c.Name, v.Report(c))
 		}
 	}
 }
@@ -474,9 +475,9 @@ func (f *padded) Restore(r io.ReadCloser) error { return r.Close() }
 
 func TestSeveralEncodingsLeadToTheOption(t *testing.T) {
 	newFSM := func() raft.FSM { return &struct{ raft.FSM }{new(padded)} }
-	testFaults(t, []fault{{
-		suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
-		found: map[string]string{"Determinism": "FSMState", "SnapshotAndRestore": "FSMState"},
+	conformance.TestFaults(t, []conformance.Fault{{
+		Suite: fsmSuite(t, newFSM, tableCommand, &checkOptions{}),
+		Found: map[string]string{"Determinism": "FSMState", "SnapshotAndRestore": "FSMState"},
 	}})
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read, opts.NewFSM, opts.Faults = time.Second, nil, nil, newFSM, Faults{Every: time.Hour}

@@ -31,7 +31,7 @@ func (m *fsmProbe) checkMoment() {
 	if diff := m.statesApart(m.restored(snapshot), undisturbed); diff != "" {
 		m.apply(undisturbed, slices.Concat(before, meanwhile))
 		if m.stateOf != nil || m.statesApart(fsm, undisturbed) == "" {
-			m.fatalf(sharedMemory+"%s", diff, m.encodingHint())
+			m.Fatalf(sharedMemory+"%s", diff, m.encodingHint())
 		}
 	}
 	m.reportIfRepeatable(func() string { return m.shortMomentsApart(slices.Concat(first, before)) })
@@ -44,7 +44,7 @@ func (m *fsmProbe) shortMomentsApart(log []*raft.Log) string {
 	fsm, undisturbed := m.newFSM(), m.newFSM()
 	began, hasTrace, shared := time.Now(), false, ""
 	for part := range slices.Chunk(log, 5) {
-		if m.failed() || time.Since(began) > 2*time.Second {
+		if m.Failed() || time.Since(began) > 2*time.Second {
 			break
 		}
 		early, isTaken := trySnapshot(undisturbed)
@@ -90,16 +90,16 @@ func (m *fsmProbe) persistLate(handle raft.FSMSnapshot, before, meanwhile func()
 	// the check miss more.
 	const patience = 100 * time.Millisecond
 	isAhead := make(chan struct{})
-	done := m.spawn(func() {
+	done := m.Spawn(func() {
 		before()
 		close(isAhead)
 		meanwhile()
 	})
 	defer func() { <-done }()
 	defer handle.Release()
-	m.awaitWhileBusy(isAhead, patience)
+	m.AwaitWhileBusy(isAhead, patience)
 	snapshot := m.persist(handle)
-	m.awaitWhileBusy(done, patience)
+	m.AwaitWhileBusy(done, patience)
 	return snapshot
 }
 

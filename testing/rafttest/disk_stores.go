@@ -1,6 +1,9 @@
 package rafttest
 
-import "github.com/hashicorp/raft"
+import (
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
+)
 
 // This file has the log store and stable store wrappers of a Disk.
 
@@ -8,7 +11,7 @@ import "github.com/hashicorp/raft"
 func (d *Disk) LogStore() raft.LogStore {
 	s := &diskLogs{disk: d, boot: d.present()}
 	store := s.extended()
-	if _, ok := readsRanges(d.logs); ok {
+	if _, ok := conformance.ReadsRanges(d.logs); ok {
 		s.ranges = store
 	}
 	return store
@@ -298,7 +301,7 @@ func (b *diskBatches) SetAll(values []raft.StableValue) error {
 // SetsAllOf returns the wrapper itself to enable SetAll, or nil if a server would not use the
 // SetAll of the underlying store.
 func (b *diskBatches) SetsAllOf() raft.StableStore {
-	if _, ok := setsAll(b.disk.stable); !ok {
+	if _, ok := conformance.SetsAll(b.disk.stable); !ok {
 		return nil
 	}
 	return b

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 var errFull = errors.New("no space left")
@@ -622,8 +623,8 @@ func TestDiskExtensions(t *testing.T) {
 		logs := d.LogStore()
 		m, mono := logs.(raft.MonotonicLogStore)
 		_, tracks := logs.(raft.CommitTrackingLogStore)
-		_, ranges := readsRanges(logs)
-		_, batch := setsAll(d.StableStore())
+		_, ranges := conformance.ReadsRanges(logs)
+		_, batch := conformance.SetsAll(d.StableStore())
 		if mono != tt.mono || tracks != tt.tracks || batch != tt.batch || ranges != tt.ranges {
 			t.Errorf("over a %T and a %T: monotonic %v, tracking %v, batches %v, ranges %v", tt.logs, tt.stable, mono, tracks, batch, ranges)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/gate"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
@@ -110,20 +111,20 @@ func TestCheckFSMOfDigests(t *testing.T) {
 		"file":  func() raft.FSM { return digestingFile{newFile("").(*fileFSM), false} },
 	} {
 		for _, c := range fsmSuite(t, newFSM, tableCommand, new(checkOptions)) {
-			if !strings.HasPrefix(c.name, "Digest") {
+			if !strings.HasPrefix(c.Name, "Digest") {
 				continue
 			}
-			if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 || v.skipped != "" {
-				t.Errorf("%s of a %s: %+v", c.name, name, v)
+			if v := conformance.Examine(c, t.TempDir(), conformance.CheckLimit); len(v.Findings) > 0 || v.Skipped != "" {
+				t.Errorf("%s of a %s: %+v", c.Name, name, v)
 			}
 		}
 	}
 }
 
 func TestCheckFSMFindsFaultsOfDigests(t *testing.T) {
-	var faults []fault
+	var faults []conformance.Fault
 	add := func(name string, newFSM func() raft.FSM, check, found string) {
-		faults = append(faults, fault{name: name, found: map[string]string{check: found}, suite: fsmSuite(t, newFSM, tableCommand, new(checkOptions))})
+		faults = append(faults, conformance.Fault{Name: name, Found: map[string]string{check: found}, Suite: fsmSuite(t, newFSM, tableCommand, new(checkOptions))})
 	}
 	digests := func(digest func(*tableFSM) (string, sumFunc)) func() raft.FSM {
 		return func() raft.FSM { return digestingTable{newTable(new(tableFSM)).(*tableFSM), digest} }
@@ -158,7 +159,7 @@ func TestCheckFSMFindsFaultsOfDigests(t *testing.T) {
 	add("ApplyBatch halts", func() raft.FSM {
 		return newTable(&tableFSM{batch: func(*tableFSM, []*raft.Log) []any { return []any{raft.Halt(errFault)} }})
 	}, "ApplyBatch", "the FSM halts at the command")
-	testFaults(t, faults)
+	conformance.TestFaults(t, faults)
 }
 
 func TestSimulateFindsDifferentDigests(t *testing.T) {
@@ -223,8 +224,8 @@ func TestSimulateRestartsAfterAHalt(t *testing.T) {
 // CheckFSM runs only the checks for the interfaces that an FSM implements.
 func TestCheckFSMSelectsChecks(t *testing.T) {
 	o := newCheckOptions([]CheckOption{RareDeviation("ApplyBatch", "another FSM's")})
-	if got := checksFor(t, newSumFSM, o); len(got) != len(fsmChecks) || len(o.deviations) > 0 {
-		t.Errorf("a plain FSM gets %d checks, want %d; the deviations are %v", len(got), len(fsmChecks), o.deviations)
+	if got := checksFor(t, newSumFSM, o); len(got) != len(fsmChecks) || len(o.Deviations) > 0 {
+		t.Errorf("a plain FSM gets %d checks, want %d; the deviations are %v", len(got), len(fsmChecks), o.Deviations)
 	}
 	all := slices.Concat(fsmChecks, batchChecks, configurationChecks, durableChecks, durableBatchChecks, digestChecks)
 	if got := checksFor(t, func() raft.FSM { return digestingFile{newFile("").(*fileFSM), false} }, o); len(got) != len(all) {

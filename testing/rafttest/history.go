@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 )
 
 // OperationKind distinguishes writes from reads.
@@ -112,7 +113,7 @@ func (o *Operation) precedes(other *Operation) bool {
 
 // String describes the operation in one line.
 func (o *Operation) String() string {
-	what := shorten(o.Command)
+	what := conformance.Shorten(o.Command)
 	if o.Kind == Read {
 		what = fmt.Sprintf("%v via %s", o.Query, o.Via)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -137,7 +138,7 @@ func (c *logCheck) locate() {
 		op := byID[sim.OperationID(e.Extensions)]
 		switch {
 		case op == nil || !bytes.Equal(op.Command, e.Data):
-			c.fail(unknownCommand, "entry %d, %s", e.Index, shorten(e.Data))
+			c.fail(unknownCommand, "entry %d, %s", e.Index, conformance.Shorten(e.Data))
 			continue
 		case op.Outcome == Refused:
 			c.fail(refusedWrite, "entry %d is %v", e.Index, op)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/testing/internal/conformance"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -70,7 +71,7 @@ func sameEntry(a, b *raft.Log) bool {
 }
 
 func entryString(e *raft.Log) string {
-	return fmt.Sprintf("%d@%d %v %s", e.Index, e.Term, e.Type, shorten(e.Data))
+	return fmt.Sprintf("%d@%d %v %s", e.Index, e.Term, e.Type, conformance.Shorten(e.Data))
 }
 
 // entries returns all applied entries in index order.

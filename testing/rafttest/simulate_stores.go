@@ -1,6 +1,9 @@
 package rafttest
 
-import "github.com/hashicorp/raft"
+import (
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/conformance"
+)
 
 // countingLogs wraps a log store and calls truncated whenever a suffix of the log is deleted.
 type countingLogs struct {
@@ -17,7 +20,7 @@ type countingLogs struct {
 func countTruncations(logs raft.LogStore, truncated func()) raft.LogStore {
 	s := &countingLogs{LogStore: logs, truncated: truncated}
 	store := s.extended()
-	if _, ok := readsRanges(logs); ok {
+	if _, ok := conformance.ReadsRanges(logs); ok {
 		s.ranges = store
 	}
 	return store

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -12,8 +12,8 @@ import (
 
 // This file builds and compares the log entries that the conformance suites store and send.
 
-// logEntry returns an entry whose content is derived from its index and term.
-func logEntry(index, term uint64) *raft.Log {
+// LogEntry returns an entry whose content is derived from its index and term.
+func LogEntry(index, term uint64) *raft.Log {
 	return &raft.Log{
 		Index:      index,
 		Term:       term,
@@ -27,13 +27,13 @@ func logEntry(index, term uint64) *raft.Log {
 func logEntries(first, last, term uint64) []*raft.Log {
 	var entries []*raft.Log
 	for i := first; i <= last; i++ {
-		entries = append(entries, logEntry(i, term))
+		entries = append(entries, LogEntry(i, term))
 	}
 	return entries
 }
 
-// pattern returns size pseudo-random bytes determined by seed.
-func pattern(size int, seed uint64) []byte {
+// Pattern returns size pseudo-random bytes determined by seed.
+func Pattern(size int, seed uint64) []byte {
 	b := make([]byte, size)
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(b)
 	return b
@@ -48,10 +48,10 @@ func diffLog(got, want *raft.Log) string {
 			got.Index, got.Term, got.Type, want.Index, want.Term, want.Type))
 	}
 	if !bytes.Equal(got.Data, want.Data) {
-		diffs = append(diffs, fmt.Sprintf("Data is %s, want %s", shorten(got.Data), shorten(want.Data)))
+		diffs = append(diffs, fmt.Sprintf("Data is %s, want %s", Shorten(got.Data), Shorten(want.Data)))
 	}
 	if !bytes.Equal(got.Extensions, want.Extensions) {
-		diffs = append(diffs, fmt.Sprintf("Extensions is %s, want %s", shorten(got.Extensions), shorten(want.Extensions)))
+		diffs = append(diffs, fmt.Sprintf("Extensions is %s, want %s", Shorten(got.Extensions), Shorten(want.Extensions)))
 	}
 	if !got.AppendedAt.Equal(want.AppendedAt) { // every server's FSM must see the same time
 		diffs = append(diffs, fmt.Sprintf("AppendedAt is %v, want %v", got.AppendedAt, want.AppendedAt))
@@ -59,8 +59,8 @@ func diffLog(got, want *raft.Log) string {
 	return strings.Join(diffs, "; ")
 }
 
-// shorten quotes the beginning of b for an error message.
-func shorten(b []byte) string {
+// Shorten quotes the beginning of b for an error message.
+func Shorten(b []byte) string {
 	const enough = 40
 	if len(b) <= enough {
 		return fmt.Sprintf("%q", b)

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -20,16 +20,16 @@ func (n *transportProbe) checkExchange(from, to int, handle *responder, e exchan
 	if err == errNotSupported {
 		return
 	}
-	n.must(err, "%T", e.request)
+	n.Must(err, "%T", e.request)
 	received, data := handle.received()
 	if diff := n.diff(received, e.request); diff != "" {
-		n.errorf("%T arrived with other fields: %s", e.request, diff)
+		n.Errorf("%T arrived with other fields: %s", e.request, diff)
 	}
 	if diff := n.diff(got, e.response); diff != "" {
-		n.errorf("%T came back with other fields: %s", e.response, diff)
+		n.Errorf("%T came back with other fields: %s", e.response, diff)
 	}
 	if !bytes.Equal(data, e.data) {
-		n.errorf("%T: %d bytes followed, not the %d that were sent", e.request, len(data), len(e.data))
+		n.Errorf("%T: %d bytes followed, not the %d that were sent", e.request, len(data), len(e.data))
 	}
 }
 
@@ -42,7 +42,7 @@ func (n *transportProbe) checkConcurrentCalls() {
 	var all []<-chan struct{}
 	for c := range callers * servers {
 		from, to := c%servers, (c+1+c/servers%(servers-1))%servers
-		all = append(all, n.spawn(func() {
+		all = append(all, n.Spawn(func() {
 			for i := range calls {
 				n.checkEcho(from, to, uint64(1000*c+i+1))
 			}
@@ -68,7 +68,7 @@ func (n *transportProbe) checkEcho(from, to int, term uint64) {
 		got = resp.Term
 	}
 	if err != nil || got != term {
-		n.errorf("call %d got answer %d, error %v", term, got, err)
+		n.Errorf("call %d got answer %d, error %v", term, got, err)
 	}
 }
 
@@ -86,7 +86,7 @@ func (n *transportProbe) checkHeartbeats() {
 		resp := new(raft.AppendEntriesResponse)
 		err := n.send(0, 1, heartbeat(term), resp, nil)
 		if err != nil || resp.Term != term {
-			n.errorf("heartbeat %d got answer %d, error %v", term, resp.Term, err)
+			n.Errorf("heartbeat %d got answer %d, error %v", term, resp.Term, err)
 		}
 	}
 	n.trans[1].SetHeartbeatHandler(note(handled))
@@ -95,17 +95,17 @@ func (n *transportProbe) checkHeartbeats() {
 		n.checkEcho(0, 1, term+1)
 	}
 	if got := len(handled) + len(consumed); got != 20 {
-		n.errorf("20 requests were sent, but %d arrived", got)
+		n.Errorf("20 requests were sent, but %d arrived", got)
 	}
 	for range len(handled) {
 		if req, ok := (<-handled).(*raft.AppendEntriesRequest); !ok || len(req.Entries) > 0 {
-			n.errorf("the heartbeat handler got %+v", req)
+			n.Errorf("the heartbeat handler got %+v", req)
 		}
 	}
 	n.trans[1].SetHeartbeatHandler(nil)
 	beat(11)
 	if len(handled) > 0 {
-		n.errorf("a handler that was removed was called")
+		n.Errorf("a handler that was removed was called")
 	}
 }
 
@@ -130,25 +130,25 @@ func (n *transportProbe) checkBrokenSnapshot() {
 	})
 	const size = 1 << 20
 	e := snapshotExchange(make([]byte, size))
-	source := io.MultiReader(bytes.NewReader(make([]byte, size/2)), failingReader{})
+	source := io.MultiReader(bytes.NewReader(make([]byte, size/2)), FailingReader{})
 	if err := n.send(0, 1, e.request, zeroResponse(e.request), source); err == nil {
-		n.errorf("a snapshot whose source breaks was sent without an error")
+		n.Errorf("a snapshot whose source breaks was sent without an error")
 	}
 	select {
 	case got := <-outcomes:
 		if got.err == nil && got.bytes == size {
-			n.errorf("the receiver got all of a snapshot whose source breaks")
+			n.Errorf("the receiver got all of a snapshot whose source breaks")
 		}
 	case <-time.After(longTimeout):
-		n.fatalf("the receiver of a snapshot whose source breaks still waits for the rest")
+		n.Fatalf("the receiver of a snapshot whose source breaks still waits for the rest")
 	}
 	n.checkEcho(0, 1, 7)
 }
 
-// failingReader is a reader whose every Read fails.
-type failingReader struct{}
+// FailingReader is a reader whose every Read fails.
+type FailingReader struct{}
 
-func (failingReader) Read([]byte) (int, error) { return 0, errors.New("the source broke") }
+func (FailingReader) Read([]byte) (int, error) { return 0, errors.New("the source broke") }
 
 func (n *transportProbe) checkLateAnswer() {
 	n.open(2, shortTimeout)
@@ -161,7 +161,7 @@ func (n *transportProbe) checkLateAnswer() {
 		echo(rpc)
 	})
 	if err := n.send(0, 1, &raft.RequestVoteRequest{Term: 1}, new(raft.RequestVoteResponse), nil); err == nil {
-		n.errorf("RequestVote that was not answered returns no error")
+		n.Errorf("RequestVote that was not answered returns no error")
 	}
 	select {
 	case rpc := <-first:
@@ -172,7 +172,7 @@ func (n *transportProbe) checkLateAnswer() {
 		var resp raft.RequestVoteResponse
 		err := n.send(0, 1, &raft.RequestVoteRequest{Term: term}, &resp, nil)
 		if resp.Term == 1 || resp.Granted {
-			n.errorf("RequestVote %d got the answer to another one: %+v, error %v", term, resp, err)
+			n.Errorf("RequestVote %d got the answer to another one: %+v, error %v", term, resp, err)
 		}
 	}
 }
@@ -181,27 +181,27 @@ func (n *transportProbe) checkClosedPeer() {
 	n.open(3, shortTimeout)
 	closer, ok := n.trans[1].(raft.WithClose)
 	if !ok {
-		n.skipf("the transport has no Close")
+		n.Skipf("the transport has no Close")
 	}
 	stop := n.serve(1, echo)
 	n.serve(2, echo)
 	n.reach(0, 1)
-	pipe, noPipe := n.trans[0].AppendEntriesPipeline(serverID(1), n.trans[1].LocalAddr())
+	pipe, noPipe := n.trans[0].AppendEntriesPipeline(ServerID(1), n.trans[1].LocalAddr())
 	if noPipe == nil {
 		defer pipe.Close()
 		n.sendTo(pipe, 1)
 		<-pipe.Consumer()
 	}
 	stop()
-	n.must(closer.Close(), "Close")
+	n.Must(closer.Close(), "Close")
 
 	if err := n.send(0, 1, fullRequestVote(), new(raft.RequestVoteResponse), nil); err == nil {
-		n.errorf("RequestVote to a closed peer returns no error")
+		n.Errorf("RequestVote to a closed peer returns no error")
 	}
 	if noPipe == nil {
 		f, err := pipe.AppendEntries(fullAppendEntries(2), new(raft.AppendEntriesResponse))
 		if err == nil && f.Error() == nil {
-			n.errorf("AppendEntries over a pipeline to a closed peer has no error")
+			n.Errorf("AppendEntries over a pipeline to a closed peer has no error")
 		}
 	}
 	n.reach(0, 2)
@@ -217,14 +217,14 @@ func (n *transportProbe) reach(from, to int) {
 			return
 		}
 	}
-	n.fatalf("RequestVote to a responsive peer has failed %d times: %v", attempts, err)
+	n.Fatalf("RequestVote to a responsive peer has failed %d times: %v", attempts, err)
 }
 
 func (n *transportProbe) checkClose() {
 	n.open(2, longTimeout)
 	closer, ok := n.trans[0].(raft.WithClose)
 	if !ok {
-		n.skipf("the transport has no Close")
+		n.Skipf("the transport has no Close")
 	}
 	arrived := make(chan struct{}, 10)
 	n.serve(1, func(raft.RPC) { arrived <- struct{}{} })
@@ -233,29 +233,29 @@ func (n *transportProbe) checkClose() {
 		if n.unsupported(e.request) {
 			continue
 		}
-		returned = append(returned, n.spawn(func() {
+		returned = append(returned, n.Spawn(func() {
 			if err := n.send(0, 1, e.request, zeroResponse(e.request), bytes.NewReader(e.data)); err == nil {
-				n.errorf("%T, which was never answered, returns no error when the transport is closed", e.request)
+				n.Errorf("%T, which was never answered, returns no error when the transport is closed", e.request)
 			}
 		}))
 		<-arrived
 	}
-	pipe, err := n.trans[0].AppendEntriesPipeline(serverID(1), n.trans[1].LocalAddr())
+	pipe, err := n.trans[0].AppendEntriesPipeline(ServerID(1), n.trans[1].LocalAddr())
 	if err == nil {
 		f := n.sendTo(pipe, 1)
-		returned = append(returned, n.spawn(func() {
+		returned = append(returned, n.Spawn(func() {
 			if f.Error() == nil {
-				n.errorf("a request of a pipeline, which was never answered, has no error when the transport is closed")
+				n.Errorf("a request of a pipeline, which was never answered, has no error when the transport is closed")
 			}
 		}))
 		<-arrived
 	}
-	n.must(closer.Close(), "Close")
+	n.Must(closer.Close(), "Close")
 	for _, done := range returned {
 		<-done
 	}
 	if err := n.send(0, 1, fullRequestVote(), new(raft.RequestVoteResponse), nil); err == nil {
-		n.errorf("RequestVote of a closed transport returns no error")
+		n.Errorf("RequestVote of a closed transport returns no error")
 	}
-	n.must(closer.Close(), "a second Close")
+	n.Must(closer.Close(), "a second Close")
 }

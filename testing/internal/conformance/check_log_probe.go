@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"fmt"
@@ -61,13 +61,13 @@ func (l *logProbe) storeBatch(batch []*raft.Log) {
 	for _, e := range batch {
 		l.remember(e)
 	}
-	l.must(l.store.StoreLogs(batch), "after %s", l.history())
+	l.Must(l.store.StoreLogs(batch), "after %s", l.history())
 }
 
 func (l *logProbe) remove(min, max uint64) {
 	l.record("DeleteRange(%d, %d)", min, max)
 	maps.DeleteFunc(l.model, func(i uint64, _ *raft.Log) bool { return min <= i && i <= max })
-	l.must(l.store.DeleteRange(min, max), "after %s", l.history())
+	l.Must(l.store.DeleteRange(min, max), "after %s", l.history())
 }
 
 func (l *logProbe) reopen() {
@@ -90,10 +90,10 @@ func (l *logProbe) ends() (first, last uint64) {
 func (l *logProbe) verifyEnds() {
 	first, last := l.ends()
 	if got, err := l.store.FirstIndex(); got != first || err != nil {
-		l.errorf("after %s: FirstIndex is %d, error %v, want %d", l.history(), got, err, first)
+		l.Errorf("after %s: FirstIndex is %d, error %v, want %d", l.history(), got, err, first)
 	}
 	if got, err := l.store.LastIndex(); got != last || err != nil {
-		l.errorf("after %s: LastIndex is %d, error %v, want %d", l.history(), got, err, last)
+		l.Errorf("after %s: LastIndex is %d, error %v, want %d", l.history(), got, err, last)
 	}
 }
 
@@ -106,17 +106,17 @@ func (l *logProbe) verify() {
 		want := l.model[i]
 		switch {
 		case want == nil && err == nil:
-			l.errorf("after %s: GetLog(%d) returns an entry that should not be there", l.history(), i)
+			l.Errorf("after %s: GetLog(%d) returns an entry that should not be there", l.history(), i)
 		case want == nil && err != raft.ErrLogNotFound:
-			l.errorf("after %s: GetLog(%d) returns error %q (%T) for a missing entry, want exactly ErrLogNotFound", l.history(), i, err, err)
+			l.Errorf("after %s: GetLog(%d) returns error %q (%T) for a missing entry, want exactly ErrLogNotFound", l.history(), i, err, err)
 		case want != nil && err != nil:
-			l.errorf("after %s: GetLog(%d): %v", l.history(), i, err)
+			l.Errorf("after %s: GetLog(%d): %v", l.history(), i, err)
 		case want != nil:
 			if diff := diffLog(&got, want); diff != "" {
-				l.errorf("after %s: GetLog(%d): %s", l.history(), i, diff)
+				l.Errorf("after %s: GetLog(%d): %s", l.history(), i, diff)
 			}
 		}
-		if _, ok := readsRanges(l.store); ok && want != nil && l.model[i-1] == nil {
+		if _, ok := ReadsRanges(l.store); ok && want != nil && l.model[i-1] == nil {
 			l.verifyRange(i, math.MaxUint64, math.MaxInt)
 		}
 	}
@@ -124,16 +124,16 @@ func (l *logProbe) verify() {
 
 // ranges returns the store as a RangeLogStore, or skips the check if it is not one.
 func (l *logProbe) ranges() raft.RangeLogStore {
-	ranges, ok := readsRanges(l.store)
+	ranges, ok := ReadsRanges(l.store)
 	if !ok {
-		l.skipf("the store is not a RangeLogStore")
+		l.Skipf("the store is not a RangeLogStore")
 	}
 	return ranges
 }
 
-// readsRanges returns store as a RangeLogStore. It returns false if the store lacks ReadLogs or
+// ReadsRanges returns store as a RangeLogStore. It returns false if the store lacks ReadLogs or
 // only inherits it from an embedded store.
-func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
+func ReadsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	ranges, ok := store.(raft.RangeLogStore)
 	if !ok || ranges.ReadsLogsOf() != store {
 		return nil, false
@@ -149,12 +149,12 @@ func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	err := l.ranges().ReadLogs(first, last, func(got *raft.Log) bool {
 		switch want := l.model[next]; {
 		case !more:
-			l.errorf("%s goes on with entry %d though visit has returned false", what, got.Index)
+			l.Errorf("%s goes on with entry %d though visit has returned false", what, got.Index)
 		case next > last || want == nil:
-			l.errorf("%s returns entry %d, which should not be there", what, got.Index)
+			l.Errorf("%s returns entry %d, which should not be there", what, got.Index)
 		default:
 			if diff := diffLog(got, want); diff != "" {
-				l.errorf("%s, at entry %d: %s", what, next, diff)
+				l.Errorf("%s, at entry %d: %s", what, next, diff)
 			}
 		}
 		next++
@@ -164,11 +164,11 @@ func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	missing := more && next <= last && l.model[next] == nil
 	switch {
 	case missing && err != raft.ErrLogNotFound:
-		l.errorf("%s returns error %v (%T) at the missing entry %d, want exactly ErrLogNotFound", what, err, err, next)
+		l.Errorf("%s returns error %v (%T) at the missing entry %d, want exactly ErrLogNotFound", what, err, err, next)
 	case !missing && err != nil:
-		l.errorf("%s fails at entry %d: %v", what, next, err)
+		l.Errorf("%s fails at entry %d: %v", what, next, err)
 	case !missing && more && next <= last:
-		l.errorf("%s ends without an error before entry %d", what, next)
+		l.Errorf("%s ends without an error before entry %d", what, next)
 	}
 }
 
@@ -181,13 +181,13 @@ func (l *logProbe) verifyAndReopen() {
 func (l *logProbe) tracker() raft.CommitTrackingLogStore {
 	tracker, ok := l.store.(raft.CommitTrackingLogStore)
 	if !ok {
-		l.skipf("the store is not a CommitTrackingLogStore")
+		l.Skipf("the store is not a CommitTrackingLogStore")
 	}
 	return tracker
 }
 
 func (l *logProbe) verifyCommitIndex(want uint64) {
 	if got, err := l.tracker().GetCommitIndex(); got != want || err != nil {
-		l.errorf("after %s: GetCommitIndex is %d, error %v, want %d", l.history(), got, err, want)
+		l.Errorf("after %s: GetCommitIndex is %d, error %v, want %d", l.history(), got, err, want)
 	}
 }

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"errors"
@@ -52,9 +52,9 @@ func TestCheckStoresFindWhatCloseWrites(t *testing.T) {
 			closeFunc
 		}{store, end}, err
 	}
-	testFaults(t, []fault{
-		{name: "logs", suite: logStoreSuite(logs, &checkOptions{}), found: map[string]string{"Killed": "LastIndex is 0"}},
-		{name: "values", suite: stableStoreSuite(stable, &checkOptions{}), found: map[string]string{"Killed": "LastVoteCand"}},
-		{name: "snapshots", suite: snapshotStoreSuite(snapshots, &checkOptions{}), found: map[string]string{"Killed": "can't be opened"}},
+	TestFaults(t, []Fault{
+		{Name: "logs", Suite: LogStoreSuite(logs, &Options{}), Found: map[string]string{"Killed": "LastIndex is 0"}},
+		{Name: "values", Suite: StableStoreSuite(stable, &Options{}), Found: map[string]string{"Killed": "LastVoteCand"}},
+		{Name: "snapshots", Suite: SnapshotStoreSuite(snapshots, &Options{}), Found: map[string]string{"Killed": "can't be opened"}},
 	})
 }

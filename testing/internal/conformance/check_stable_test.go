@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -72,9 +72,9 @@ func (s *sharedBytes) Set(key, value []byte) error {
 func (s *sharedBytes) Get(key []byte) ([]byte, error) { return s.values[string(key)], nil }
 
 func TestCheckStableStoreFindsFaults(t *testing.T) {
-	var faults []fault
+	var faults []Fault
 	use := func(name string, make func() raft.StableStore, found map[string]string) {
-		faults = append(faults, fault{name: name, suite: stableStoreSuite(durable(make), &checkOptions{}), found: found})
+		faults = append(faults, Fault{Name: name, Suite: StableStoreSuite(durable(make), &Options{}), Found: found})
 	}
 	add := func(name string, f faultyStable, found map[string]string) {
 		use(name, func() raft.StableStore {
@@ -137,10 +137,10 @@ func TestCheckStableStoreFindsFaults(t *testing.T) {
 	use("bytes are shared", func() raft.StableStore { return &sharedBytes{raft.NewInmemStore(), map[string][]byte{}} },
 		map[string]string{"CallersBytes": `returns "xxxxx"`})
 	add("a panic", faultyStable{get: func(raft.StableStore, []byte) ([]byte, error) { panic("oops") }}, map[string]string{"Concurrency": "panic: oops"})
-	faults = append(faults, fault{
-		name:  "nothing survives",
-		suite: stableStoreSuite(func(string) (raft.StableStore, error) { return raft.NewInmemStore(), nil }, &checkOptions{}),
-		found: map[string]string{"Values": "not found", "Numbers": "returns 0", "HardState": "returns 0", "RandomOperations": "want"},
+	faults = append(faults, Fault{
+		Name:  "nothing survives",
+		Suite: StableStoreSuite(func(string) (raft.StableStore, error) { return raft.NewInmemStore(), nil }, &Options{}),
+		Found: map[string]string{"Values": "not found", "Numbers": "returns 0", "HardState": "returns 0", "RandomOperations": "want"},
 	})
 
 	batch("an empty SetAll is an error", func(s *raft.InmemStore, values []raft.StableValue) error {
@@ -175,5 +175,5 @@ func TestCheckStableStoreFindsFaults(t *testing.T) {
 		}
 		return nil
 	}, map[string]string{"SetAllOrNone": `Get("key") returns "new"`})
-	testFaults(t, faults)
+	TestFaults(t, faults)
 }

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -97,12 +97,12 @@ func (f *faultySink) ID() string {
 
 func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 	need.Slow(t)
-	var faults []fault
+	var faults []Fault
 	use := func(name string, wrap func(dir string, s raft.SnapshotStore) raft.SnapshotStore, found map[string]string) {
-		faults = append(faults, fault{name: name, suite: snapshotStoreSuite(func(dir string) (raft.SnapshotStore, error) {
+		faults = append(faults, Fault{Name: name, Suite: SnapshotStoreSuite(func(dir string) (raft.SnapshotStore, error) {
 			s, err := raft.NewFileSnapshotStoreWithLogger(dir, 3, hclog.NewNullLogger())
 			return wrap(dir, s), err
-		}, &checkOptions{}), found: found})
+		}, &Options{}), Found: found})
 	}
 	add := func(name string, f faultySnapshots, found map[string]string) {
 		use(name, func(_ string, s raft.SnapshotStore) raft.SnapshotStore {
@@ -274,12 +274,12 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 	use("nothing can be opened", func(_ string, s raft.SnapshotStore) raft.SnapshotStore { return &closedStore{s} },
 		map[string]string{"ContentAndMeta": "can't be opened: no, thanks", "ReadersBesideAWriter": "Open of the newest snapshot beside a writer: no, thanks"})
 	add("List loses all", faultySnapshots{list: func(metas []*raft.SnapshotMeta) []*raft.SnapshotMeta { return nil }}, map[string]string{"ReadersBesideAWriter": "List beside a writer returns nothing"})
-	faults = append(faults, fault{
-		name: "nothing survives",
-		suite: snapshotStoreSuite(func(dir string) (raft.SnapshotStore, error) {
+	faults = append(faults, Fault{
+		Name: "nothing survives",
+		Suite: SnapshotStoreSuite(func(dir string) (raft.SnapshotStore, error) {
 			return raft.NewInmemSnapshotStore(), nil
-		}, &checkOptions{}),
-		found: map[string]string{"ContentAndMeta": "failed to open"},
+		}, &Options{}),
+		Found: map[string]string{"ContentAndMeta": "failed to open"},
 	})
 	sinks("a closed sink has no ID", func() faultySink {
 		closed := false
@@ -310,7 +310,7 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 			return s.Close()
 		}}
 	}, map[string]string{"SeveralSinks": "Close: no, thanks"})
-	testFaults(t, faults)
+	TestFaults(t, faults)
 }
 
 // The suite passes sinks that a server can use, and a Deviation for one of them is not outdated.
@@ -341,8 +341,7 @@ func TestCheckSnapshotStoreToleratesHarmlessSinks(t *testing.T) {
 					return &f
 				}}, nil
 			}
-			CheckSnapshotStore(t, open, Volatile())
-			CheckSnapshotStore(t, open, Volatile(), Deviation(tt.deviation, "harmless"))
+			passesEitherWay(t, open, tt.deviation, "harmless")
 		})
 	}
 }
@@ -447,6 +446,14 @@ func TestCheckSnapshotStorePassesASinkWithALastBlock(t *testing.T) {
 			}}
 		}}, nil
 	}
-	CheckSnapshotStore(t, open, Volatile())
-	CheckSnapshotStore(t, open, Volatile(), Deviation("CloseTwice", "harmless"))
+	passesEitherWay(t, open, "CloseTwice", "harmless")
+}
+
+// passesEitherWay runs the suite on a volatile store, without and with a deviation for check.
+func passesEitherWay(t *testing.T, open func(dir string) (raft.SnapshotStore, error), check, reason string) {
+	t.Helper()
+	for _, deviations := range []map[string]Deviation{nil, {check: {Reason: reason}}} {
+		o := &Options{Volatile: true, Deviations: deviations}
+		SnapshotStoreSuite(open, o).Test(t, o)
+	}
 }

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 // transportProbe is the state of one running transport check.
 type transportProbe struct {
-	*probe
+	*Probe
 	connect func(n int, timeout time.Duration) ([]raft.Transport, error)
 	trans   []raft.Transport
 	timeout time.Duration // how long the transports wait for a response
@@ -21,9 +21,9 @@ type transportProbe struct {
 
 func (n *transportProbe) open(count int, timeout time.Duration) {
 	trans, err := n.connect(count, timeout)
-	n.must(err, "open %d transports", count)
+	n.Must(err, "open %d transports", count)
 	n.trans, n.timeout = slices.Clone(trans), timeout
-	n.cleanup(func() {
+	n.Cleanup(func() {
 		for _, trans := range n.trans {
 			if c, ok := trans.(raft.WithClose); ok {
 				_ = c.Close() // the error is ignored here; checkClose tests it
@@ -31,18 +31,18 @@ func (n *transportProbe) open(count int, timeout time.Duration) {
 		}
 	})
 	if len(trans) != count {
-		n.fatalf("open returned %d transports, not %d", len(trans), count)
+		n.Fatalf("open returned %d transports, not %d", len(trans), count)
 	}
 }
 
-func serverID(i int) raft.ServerID { return raft.ServerID(fmt.Sprint("server-", i)) }
+func ServerID(i int) raft.ServerID { return raft.ServerID(fmt.Sprint("server-", i)) }
 
 // serve passes the requests of transport i to handle, one at a time as a server does, until the
 // check ends or stop is called.
 func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 	stopped := make(chan struct{})
 	requests := n.trans[i].Consumer()
-	done := n.spawn(func() {
+	done := n.Spawn(func() {
 		for {
 			select {
 			case rpc := <-requests:
@@ -66,10 +66,10 @@ func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 func (n *transportProbe) verifyRPC(rpc raft.RPC) {
 	_, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest)
 	if (rpc.Reader != nil) != isSnapshot {
-		n.errorf("a %T came with Reader %v", rpc.Command, rpc.Reader)
+		n.Errorf("a %T came with Reader %v", rpc.Command, rpc.Reader)
 	}
 	if cap(rpc.RespChan) == 0 {
-		n.errorf("the RespChan of a %T has no room for an answer", rpc.Command)
+		n.Errorf("the RespChan of a %T has no room for an answer", rpc.Command)
 	}
 }
 
@@ -95,7 +95,7 @@ func (n *transportProbe) unsupported(request any) bool {
 // send sends a request of any type. response must be of the matching type; data is the snapshot of
 // an InstallSnapshotRequest.
 func (n *transportProbe) send(from, to int, request, response any, data io.Reader) error {
-	trans, id, addr := n.trans[from], serverID(to), n.trans[to].LocalAddr()
+	trans, id, addr := n.trans[from], ServerID(to), n.trans[to].LocalAddr()
 	if n.unsupported(request) {
 		return errNotSupported
 	}
@@ -119,18 +119,18 @@ func (n *transportProbe) send(from, to int, request, response any, data io.Reade
 
 // pipeline opens a pipeline from the first transport to the second.
 func (n *transportProbe) pipeline() raft.AppendPipeline {
-	pipe, err := n.trans[0].AppendEntriesPipeline(serverID(1), n.trans[1].LocalAddr())
+	pipe, err := n.trans[0].AppendEntriesPipeline(ServerID(1), n.trans[1].LocalAddr())
 	if err == raft.ErrPipelineReplicationNotSupported {
-		n.skipf("the transport has no pipelines")
+		n.Skipf("the transport has no pipelines")
 	}
-	n.must(err, "AppendEntriesPipeline")
-	n.cleanup(func() { _ = pipe.Close() }) // the error is ignored here; checkPipelineClose tests it
+	n.Must(err, "AppendEntriesPipeline")
+	n.Cleanup(func() { _ = pipe.Close() }) // the error is ignored here; checkPipelineClose tests it
 	return pipe
 }
 
 func (n *transportProbe) sendTo(pipe raft.AppendPipeline, term uint64) raft.AppendFuture {
 	f, err := pipe.AppendEntries(fullAppendEntries(term), new(raft.AppendEntriesResponse))
-	n.must(err, "AppendEntries of a pipeline")
+	n.Must(err, "AppendEntries of a pipeline")
 	return f
 }
 

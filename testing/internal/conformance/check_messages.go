@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -36,7 +36,7 @@ func exchanges() []exchange {
 			exchange{request: fill(new(raft.TimeoutNowRequest), seed), response: fill(new(raft.TimeoutNowResponse), seed)},
 			exchange{request: fill(new(raft.ForwardRequest), seed), response: fill(new(raft.ForwardResponse), seed)},
 		)
-		data := pattern(100_000, 1)
+		data := Pattern(100_000, 1)
 		all = append(all, fullInstall(data, seed, 0), fullInstall(data, seed, 7))
 	}
 	// The lowest bit of Cluster is a flag, so test with the bit set and clear.
@@ -197,7 +197,7 @@ func diffFields(name string, got, want reflect.Value) (diffs []string) {
 		return diffEntries(got.Interface().([]*raft.Log), w)
 	case []byte:
 		if g := got.Bytes(); !bytes.Equal(g, w) {
-			diffs = append(diffs, fmt.Sprintf("%s is %s, want %s", name, shorten(g), shorten(w)))
+			diffs = append(diffs, fmt.Sprintf("%s is %s, want %s", name, Shorten(g), Shorten(w)))
 		}
 		return diffs
 	}

@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"errors"
@@ -13,16 +13,16 @@ import (
 // from the copy.
 func (s *openStore[S]) kill() {
 	if s.volatile {
-		s.skipf("the store keeps nothing when it is closed")
+		s.Skipf("the store keeps nothing when it is closed")
 	}
 	left, err := os.MkdirTemp("", "rafttest-killed-")
-	s.must(err, "make a directory")
+	s.Must(err, "make a directory")
 	defer os.RemoveAll(left)
 	files := filepath.Join(left, "files")
-	s.must(copyAtRest(files, s.dir), "copy the files of the open store")
+	s.Must(copyAtRest(files, s.Dir), "copy the files of the open store")
 	s.close()
-	s.must(os.RemoveAll(s.dir), "remove the files of the closed store")
-	s.must(os.CopyFS(s.dir, os.DirFS(files)), "put the copy in their place")
+	s.Must(os.RemoveAll(s.Dir), "remove the files of the closed store")
+	s.Must(os.CopyFS(s.Dir, os.DirFS(files)), "put the copy in their place")
 	s.openNow()
 }
 
@@ -30,7 +30,7 @@ func (s *openStore[S]) kill() {
 // file changes during the copy, because a killed process leaves all its files as they were at one
 // instant.
 func copyAtRest(to, from string) error {
-	const timeout = 10 * time.Second
+	const timeout, pollInterval = 10 * time.Second, 2 * time.Millisecond
 	for start := time.Now(); ; time.Sleep(pollInterval) {
 		before, err := listing(from)
 		if err == nil {

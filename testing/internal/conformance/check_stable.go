@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -9,32 +9,17 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
-	"testing"
 
 	"github.com/hashicorp/raft"
 )
 
-// CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
-// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. It does not matter
-// whether Set and SetUint64 share a key space, because raft never uses both methods on one key.
-//
-// open opens the store in a directory, which is empty at first. To check persistence, the suite
-// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
-// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
-// The suite cannot detect a missing fsync, which loses data only when the power fails.
-func CheckStableStore(t *testing.T, open func(dir string) (raft.StableStore, error), options ...CheckOption) {
-	t.Helper()
-	o := newCheckOptions(options)
-	stableStoreSuite(open, o).test(t, o)
-}
-
-func stableStoreSuite(open func(dir string) (raft.StableStore, error), o *checkOptions) suite {
-	return bindChecks(stableStoreChecks, func(p *probe) *stableProbe {
+func StableStoreSuite(open func(dir string) (raft.StableStore, error), o *Options) Suite {
+	return BindChecks(stableStoreChecks, func(p *Probe) *stableProbe {
 		return &stableProbe{newOpenStore(p, open, o), map[string][]byte{}, map[string]uint64{}}
 	})
 }
 
-var stableStoreChecks = []check[*stableProbe]{
+var stableStoreChecks = []Check[*stableProbe]{
 	{
 		"MissingKeys",
 		`a missing key gives nil and 0, and either no error or one with the text "not found"`,
@@ -49,8 +34,8 @@ var stableStoreChecks = []check[*stableProbe]{
 			}
 			// A start also reads the keys that hashicorp/raft does not have.
 			r, err := raft.NewRaft(checkConfig("a"), new(raft.MockFSM), raft.NewInmemStore(), s.store, raft.NewInmemSnapshotStore(), checkTransport())
-			s.must(err, "start a new server")
-			s.must(r.Shutdown().Error(), "shut the server down")
+			s.Must(err, "start a new server")
+			s.Must(r.Shutdown().Error(), "shut the server down")
 		},
 	},
 	{
@@ -113,7 +98,7 @@ var stableStoreChecks = []check[*stableProbe]{
 				all[i] = byte(i)
 			}
 			s.set(string(all), all)
-			s.set("key", pattern(64<<10, 1))
+			s.set("key", Pattern(64<<10, 1))
 			for _, key := range []string{"k", "ke", "key\x00", "key\xff", "\x00", "\xff", "KEY", " key", "key/a", "../key"} {
 				s.set(key, []byte("of "+key))
 			}
@@ -128,7 +113,7 @@ var stableStoreChecks = []check[*stableProbe]{
 			s.setNumber("key", 7)
 			got, err := s.store.Get([]byte("key"))
 			if missing(len(got) == 0, err) != nil && (len(got) != 8 || err != nil) {
-				s.errorf("Get of a key that SetUint64 stored returns %q, error %v", got, err)
+				s.Errorf("Get of a key that SetUint64 stored returns %q, error %v", got, err)
 			}
 			s.verifyAndReopen()
 		},
@@ -140,12 +125,12 @@ var stableStoreChecks = []check[*stableProbe]{
 		func(s *stableProbe) {
 			key, value := []byte("key"), []byte("value")
 			s.values["key"] = []byte("value")
-			s.must(s.store.Set(key, value), "Set")
+			s.Must(s.store.Set(key, value), "Set")
 			copy(key, "xxx")
 			copy(value, "xxxxx")
 			s.verify()
 			got, err := s.store.Get([]byte("key"))
-			s.must(err, "Get")
+			s.Must(err, "Get")
 			clear(got)
 			s.verifyAndReopen()
 		},
@@ -175,7 +160,7 @@ var stableStoreChecks = []check[*stableProbe]{
 				key := fmt.Sprint("key ", rng.IntN(8))
 				switch n := rng.IntN(10); {
 				case n < 4:
-					s.set("value "+key, pattern(rng.IntN(300), rng.Uint64()))
+					s.set("value "+key, Pattern(rng.IntN(300), rng.Uint64()))
 				case n < 8:
 					s.setNumber("number "+key, rng.Uint64()>>rng.IntN(64))
 				default:
@@ -211,7 +196,7 @@ var stableStoreChecks = []check[*stableProbe]{
 				{Key: nil, Bytes: []byte("a store may refuse an empty key")},
 			})
 			if err == nil {
-				s.skipf("the store accepts an empty key, so the check cannot make SetAll fail")
+				s.Skipf("the store accepts an empty key, so the check cannot make SetAll fail")
 			}
 			s.verifyAndReopen()
 		},
@@ -226,7 +211,7 @@ func (s *stableProbe) checkConcurrency() {
 		value, number := fmt.Sprint("value of ", w), fmt.Sprint("number of ", w)
 		last := uint64(rounds - 1)
 		s.values[value], s.numbers[number] = fmt.Append(nil, last), last
-		writers = append(writers, s.spawn(func() {
+		writers = append(writers, s.Spawn(func() {
 			for n := range uint64(rounds) {
 				err := errors.Join(
 					s.store.Set([]byte(value), fmt.Append(nil, n)),
@@ -234,10 +219,10 @@ func (s *stableProbe) checkConcurrency() {
 				got, err1 := s.store.Get([]byte(value))
 				gotNumber, err2 := s.store.GetUint64([]byte(number))
 				if err := errors.Join(err, err1, err2); err != nil || string(got) != fmt.Sprint(n) || gotNumber != n {
-					s.errorf("beside other writers: stored %d, read %q and %d, error %v", n, got, gotNumber, err)
+					s.Errorf("beside other writers: stored %d, read %q and %d, error %v", n, got, gotNumber, err)
 				}
 				if n, err := s.store.GetUint64([]byte("shared")); n != 1 || err != nil {
-					s.errorf("beside writers of other keys: read %d, error %v, want 1", n, err)
+					s.Errorf("beside writers of other keys: read %d, error %v, want 1", n, err)
 				}
 			}
 		}))
@@ -249,20 +234,20 @@ func (s *stableProbe) checkConcurrency() {
 }
 
 func (s *stableProbe) checkSetAll() {
-	s.must(s.batch().SetAll(nil), "SetAll(nil)")
+	s.Must(s.batch().SetAll(nil), "SetAll(nil)")
 	s.set("key", []byte("old"))
 	s.setNumber("number", 1)
 	for _, n := range []uint64{0, math.MaxUint64} {
 		values := []raft.StableValue{
 			{Key: []byte("CurrentTerm"), Number: n},
 			{Key: []byte("LastVoteCand"), Bytes: []byte("10.0.0.1:8300"), Number: 99},
-			{Key: []byte("LastVoteID"), Bytes: pattern(50, n)},
+			{Key: []byte("LastVoteID"), Bytes: Pattern(50, n)},
 			{Key: []byte("LastVoteTerm"), Number: n},
 			{Key: []byte("empty"), Bytes: []byte{}},
 			{Key: []byte("key"), Bytes: []byte("new")},
 			{Key: []byte("number"), Number: 2},
 		}
-		s.must(s.batch().SetAll(values), "SetAll")
+		s.Must(s.batch().SetAll(values), "SetAll")
 		for _, v := range values {
 			if v.Bytes != nil {
 				s.values[string(v.Key)] = v.Bytes
@@ -283,27 +268,27 @@ type stableProbe struct {
 }
 
 func (s *stableProbe) batch() raft.BatchStableStore {
-	batches, ok := setsAll(s.store)
+	batches, ok := SetsAll(s.store)
 	if !ok {
-		s.skipf("the store is not a BatchStableStore whose SetsAllOf returns the store itself")
+		s.Skipf("the store is not a BatchStableStore whose SetsAllOf returns the store itself")
 	}
 	return batches
 }
 
-// setsAll returns store as a BatchStableStore, and whether a server would use its SetAll.
-func setsAll(store raft.StableStore) (raft.BatchStableStore, bool) {
+// SetsAll returns store as a BatchStableStore, and whether a server would use its SetAll.
+func SetsAll(store raft.StableStore) (raft.BatchStableStore, bool) {
 	b, ok := store.(raft.BatchStableStore)
 	return b, ok && reflect.ValueOf(store).Comparable() && b.SetsAllOf() == store
 }
 
 func (s *stableProbe) set(key string, value []byte) {
 	s.values[key] = bytes.Clone(value)
-	s.must(s.store.Set([]byte(key), value), "Set(%q, %s)", key, shorten(value))
+	s.Must(s.store.Set([]byte(key), value), "Set(%q, %s)", key, Shorten(value))
 }
 
 func (s *stableProbe) setNumber(key string, n uint64) {
 	s.numbers[key] = n
-	s.must(s.store.SetUint64([]byte(key), n), "SetUint64(%q, %d)", key, n)
+	s.Must(s.store.SetUint64([]byte(key), n), "SetUint64(%q, %d)", key, n)
 }
 
 // missing returns nil if the results of a read are valid for a missing key: a zero value, and no
@@ -321,11 +306,11 @@ func missing(zero bool, err error) error {
 func (s *stableProbe) verifyMissing(key string) {
 	got, err := s.store.Get([]byte(key))
 	if missing(len(got) == 0, err) != nil {
-		s.errorf("Get of a missing key returns %q, error %v", got, err)
+		s.Errorf("Get of a missing key returns %q, error %v", got, err)
 	}
 	n, err := s.store.GetUint64([]byte(key))
 	if missing(n == 0, err) != nil {
-		s.errorf("GetUint64 of a missing key returns %d, error %v", n, err)
+		s.Errorf("GetUint64 of a missing key returns %d, error %v", n, err)
 	}
 }
 
@@ -337,7 +322,7 @@ func (s *stableProbe) verify() {
 			continue
 		}
 		if err != nil || !bytes.Equal(got, want) {
-			s.errorf("Get(%s) returns %s, error %v, want %s", shorten([]byte(key)), shorten(got), err, shorten(want))
+			s.Errorf("Get(%s) returns %s, error %v, want %s", Shorten([]byte(key)), Shorten(got), err, Shorten(want))
 		}
 	}
 	s.verifyNumbers()
@@ -346,7 +331,7 @@ func (s *stableProbe) verify() {
 func (s *stableProbe) verifyNumbers() {
 	for _, key := range slices.Sorted(maps.Keys(s.numbers)) {
 		if got, err := s.store.GetUint64([]byte(key)); err != nil || got != s.numbers[key] {
-			s.errorf("GetUint64(%q) returns %d, error %v, want %d", key, got, err, s.numbers[key])
+			s.Errorf("GetUint64(%q) returns %d, error %v, want %d", key, got, err, s.numbers[key])
 		}
 	}
 }

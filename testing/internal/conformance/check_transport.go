@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -6,32 +6,10 @@ import (
 	"io"
 	"strings"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
-
-// CheckTransport tests an implementation of [raft.Transport], including the optional interfaces
-// [raft.WithPreVote], [raft.WithForwarding] and [raft.WithClose]. Each check is a subtest of t with
-// fresh transports.
-//
-// open returns n transports that can all reach each other. timeout is how long a call may wait for
-// its response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in
-// checks with an unresponsive peer. The suite closes the transports that implement
-// [raft.WithClose].
-//
-// A transport may drop the Cluster field of messages, but must not change its value. If the field
-// is dropped, a [raft.ClusterID] does not protect the servers from other clusters. It may also drop
-// AppendEntriesResponse.Configuration; a leader then finds no follower that lists other voters.
-//
-// The checks use a transport as a server does. They receive requests from Consumer, or through the
-// heartbeat handler once one is set. Pipelines are optional: see
-// [raft.ErrPipelineReplicationNotSupported].
-func CheckTransport(t *testing.T, open func(n int, timeout time.Duration) ([]raft.Transport, error), options ...CheckOption) {
-	t.Helper()
-	transportSuite(open).test(t, newCheckOptions(options))
-}
 
 const (
 	// longTimeout is the transport timeout of checks in which the peer responds.
@@ -41,13 +19,13 @@ const (
 	shortTimeout = 200 * time.Millisecond
 )
 
-func transportSuite(open func(n int, timeout time.Duration) ([]raft.Transport, error)) suite {
-	return bindChecks(transportChecks, func(p *probe) *transportProbe {
-		return &transportProbe{probe: p, connect: open}
+func TransportSuite(open func(n int, timeout time.Duration) ([]raft.Transport, error)) Suite {
+	return BindChecks(transportChecks, func(p *Probe) *transportProbe {
+		return &transportProbe{Probe: p, connect: open}
 	})
 }
 
-var transportChecks = []check[*transportProbe]{
+var transportChecks = []Check[*transportProbe]{
 	{
 		"Addresses",
 		"LocalAddr is the address at which peers reach the transport, and does not change; DecodePeer reverses EncodePeer",
@@ -58,12 +36,12 @@ var transportChecks = []check[*transportProbe]{
 			for i, trans := range n.trans {
 				addr := trans.LocalAddr()
 				if addr == "" || seen[addr] || addr != trans.LocalAddr() {
-					n.errorf("LocalAddr of transport %d is %q", i, addr)
+					n.Errorf("LocalAddr of transport %d is %q", i, addr)
 				}
 				seen[addr] = true
 				for j, peer := range n.trans {
-					if got := trans.DecodePeer(trans.EncodePeer(serverID(j), peer.LocalAddr())); got != peer.LocalAddr() {
-						n.errorf("%q is encoded and decoded to %q", peer.LocalAddr(), got)
+					if got := trans.DecodePeer(trans.EncodePeer(ServerID(j), peer.LocalAddr())); got != peer.LocalAddr() {
+						n.Errorf("%q is encoded and decoded to %q", peer.LocalAddr(), got)
 					}
 				}
 			}
@@ -96,8 +74,8 @@ var transportChecks = []check[*transportProbe]{
 			n.serve(1, handle.respond)
 			large := fullAppendEntries(1)
 			large.Entries = logEntries(1, 1000, 7)
-			large.Entries[10].Data = pattern(5<<20, 1)
-			large.Entries[20].Extensions = pattern(1<<20, 2)
+			large.Entries[10].Data = Pattern(5<<20, 1)
+			large.Entries[20].Extensions = Pattern(1<<20, 2)
 			n.checkExchange(0, 1, &handle, exchange{request: large, response: fullAppendResponse(1)})
 		},
 	},
@@ -122,11 +100,11 @@ var transportChecks = []check[*transportProbe]{
 					continue
 				}
 				if err == nil || !strings.Contains(err.Error(), `100% "refused"`) {
-					n.errorf("%T: refused with %q, but the sender gets %v", e.request, `100% "refused"`, err)
+					n.Errorf("%T: refused with %q, but the sender gets %v", e.request, `100% "refused"`, err)
 				}
 				refuse.Store(false)
 				if err := n.send(0, 1, e.request, zeroResponse(e.request), bytes.NewReader(e.data)); err != nil {
-					n.errorf("%T after a refused one: %v", e.request, err)
+					n.Errorf("%T after a refused one: %v", e.request, err)
 				}
 			}
 		},
@@ -143,10 +121,10 @@ var transportChecks = []check[*transportProbe]{
 				rpc.Respond(&raft.AppendEntriesResponse{}, nil)
 			})
 			req := fullAppendEntries(1)
-			n.must(n.send(0, 1, req, new(raft.AppendEntriesResponse), nil), "AppendEntries")
+			n.Must(n.send(0, 1, req, new(raft.AppendEntriesResponse), nil), "AppendEntries")
 			req.Term, req.Entries[0] = 99, nil
 			if diff := n.diff(<-got, fullAppendEntries(1)); diff != "" {
-				n.errorf("the request that was received has changed: %s", diff)
+				n.Errorf("the request that was received has changed: %s", diff)
 			}
 		},
 	},
@@ -171,7 +149,7 @@ var transportChecks = []check[*transportProbe]{
 			var handle responder
 			n.serve(1, handle.respond)
 			for i, size := range []int{0, 1, 4 << 20, 65536} {
-				data := pattern(size, uint64(i))
+				data := Pattern(size, uint64(i))
 				n.checkExchange(0, 1, &handle, snapshotExchange(data))
 				n.checkExchange(0, 1, &handle, exchange{request: fullRequestVote(), response: &raft.RequestVoteResponse{Term: 1}})
 			}
@@ -194,11 +172,11 @@ var transportChecks = []check[*transportProbe]{
 			})
 			for _, size := range []int64{0, 100_000} {
 				read.Store(size)
-				e := snapshotExchange(pattern(4<<20, 1))
+				e := snapshotExchange(Pattern(4<<20, 1))
 				if err := n.send(0, 1, e.request, zeroResponse(e.request), bytes.NewReader(e.data)); err == nil {
-					n.errorf("a snapshot was refused, but the sender gets no error")
+					n.Errorf("a snapshot was refused, but the sender gets no error")
 				}
-				n.must(n.send(0, 1, fullRequestVote(), new(raft.RequestVoteResponse), nil), "RequestVote after a refused snapshot")
+				n.Must(n.send(0, 1, fullRequestVote(), new(raft.RequestVoteResponse), nil), "RequestVote after a refused snapshot")
 			}
 		},
 	},
@@ -221,9 +199,9 @@ var transportChecks = []check[*transportProbe]{
 				case *raft.InstallSnapshotRequest, *raft.TimeoutNowRequest:
 					continue // these requests may have much longer timeouts
 				}
-				calls = append(calls, n.spawn(func() {
+				calls = append(calls, n.Spawn(func() {
 					if err := n.send(0, 1, e.request, zeroResponse(e.request), nil); err == nil {
-						n.errorf("%T to a peer that does not answer returns no error", e.request)
+						n.Errorf("%T to a peer that does not answer returns no error", e.request)
 					}
 				}))
 			}
@@ -246,7 +224,7 @@ var transportChecks = []check[*transportProbe]{
 			n.open(2, shortTimeout)
 			nowhere := raft.ServerAddress("127.0.0.1:1")
 			if err := n.trans[0].RequestVote("x", nowhere, fullRequestVote(), new(raft.RequestVoteResponse)); err == nil {
-				n.errorf("RequestVote to nobody returns no error")
+				n.Errorf("RequestVote to nobody returns no error")
 			}
 			pipe, err := n.trans[0].AppendEntriesPipeline("x", nowhere)
 			if err != nil {
@@ -254,7 +232,7 @@ var transportChecks = []check[*transportProbe]{
 			}
 			defer pipe.Close()
 			if f, err := pipe.AppendEntries(fullAppendEntries(1), new(raft.AppendEntriesResponse)); err == nil && f.Error() == nil {
-				n.errorf("AppendEntries over a pipeline to nobody has no error")
+				n.Errorf("AppendEntries over a pipeline to nobody has no error")
 			}
 		},
 	},

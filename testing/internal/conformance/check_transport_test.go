@@ -1,16 +1,12 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
-	"fmt"
 	"io"
-	"net"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -201,9 +197,9 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 // faultyTransports returns the conformance suite for a faulty transport. The first callback creates
 // each faulty transport, which is then wrapped around an InmemTransport. The second callback is
 // called with each of these InmemTransports.
-func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
-	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
-		all, err := openInmem(n, timeout)
+func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) Suite {
+	return TransportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
+		all, err := OpenInmem(n, timeout)
 		for i := range all {
 			f := open()
 			f.InmemTransport = all[i].(*raft.InmemTransport)
@@ -216,9 +212,9 @@ func faultyTransports(open func() faultyTransport, note func(*raft.InmemTranspor
 
 // delivering returns the conformance suite for a faulty transport. For each AppendEntries request,
 // the transport calls deliver to build the RPC that the receiver gets.
-func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC) suite {
-	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
-		all, err := openInmem(n, timeout)
+func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC) Suite {
+	return TransportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
+		all, err := OpenInmem(n, timeout)
 		queues := map[raft.ServerAddress]chan raft.RPC{}
 		for i, trans := range all {
 			queues[trans.LocalAddr()] = make(chan raft.RPC, 1)
@@ -236,9 +232,9 @@ func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC
 func TestCheckTransportFindsFaults(t *testing.T) {
 	need.Slow(t)
 	const hangs = 2 * time.Second
-	var faults []fault
-	add := func(name string, open func() faultyTransport, found map[string]string) *fault {
-		faults = append(faults, fault{name: name, found: found, suite: faultyTransports(open, func(*raft.InmemTransport) {})})
+	var faults []Fault
+	add := func(name string, open func() faultyTransport, found map[string]string) *Fault {
+		faults = append(faults, Fault{Name: name, Found: found, Suite: faultyTransports(open, func(*raft.InmemTransport) {})})
 		return &faults[len(faults)-1]
 	}
 	// addHang adds a test case with a transport that hangs. After the check, closing the underlying
@@ -247,13 +243,13 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 		var mu sync.Mutex
 		var opened []*raft.InmemTransport
 		released := make(chan struct{})
-		faults = append(faults, fault{name: name, found: found, limit: hangs, suite: faultyTransports(
+		faults = append(faults, Fault{Name: name, Found: found, Limit: hangs, Suite: faultyTransports(
 			func() faultyTransport { return open(released) },
 			func(t *raft.InmemTransport) {
 				mu.Lock()
 				defer mu.Unlock()
 				opened = append(opened, t)
-			}), release: func() {
+			}), Release: func() {
 			close(released)
 			mu.Lock()
 			defer mu.Unlock()
@@ -339,15 +335,15 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 	add("errors are lost", votes(func(*raft.RequestVoteResponse, error) error { return nil }), map[string]string{
 		"HandlersError": "but the sender gets <nil>", "SilentPeer": "returns no error", "UnknownPeer": "returns no error",
 		"ClosedPeer": "returns no error", "Close": "returns no error", "LateAnswer": "not answered returns no error"})
-	add("the receiver shares the sender's request", nil, map[string]string{"RequestIsTheReceivers": "has changed: Term is 99"}).suite =
+	add("the receiver shares the sender's request", nil, map[string]string{"RequestIsTheReceivers": "has changed: Term is 99"}).Suite =
 		delivering(func(request any, answer chan raft.RPCResponse) raft.RPC {
 			return raft.RPC{Command: request, RespChan: answer}
 		})
-	add("a request has a Reader without a snapshot", nil, map[string]string{"RequestIsTheReceivers": "came with Reader"}).suite =
+	add("a request has a Reader without a snapshot", nil, map[string]string{"RequestIsTheReceivers": "came with Reader"}).Suite =
 		delivering(func(request any, answer chan raft.RPCResponse) raft.RPC {
-			return raft.RPC{Command: request, RespChan: answer, Reader: failingReader{}}
+			return raft.RPC{Command: request, RespChan: answer, Reader: FailingReader{}}
 		})
-	add("there is no room for an answer", nil, map[string]string{"RequestIsTheReceivers": "has no room for an answer"}).suite =
+	add("there is no room for an answer", nil, map[string]string{"RequestIsTheReceivers": "has no room for an answer"}).Suite =
 		delivering(func(request any, answer chan raft.RPCResponse) raft.RPC {
 			narrow := make(chan raft.RPCResponse)
 			go func() { answer <- <-narrow }()
@@ -462,47 +458,50 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 			return &faultyFuture{AppendFuture: f, silent: true}, nil
 		}}
 	}), map[string]string{"PipelineClose": "has no error when its pipeline is closed", "Close": "has no error when the transport is closed"})
-	add("open fails", nil, map[string]string{"EveryField": "open 2 transports: no, thanks"}).suite =
-		transportSuite(func(int, time.Duration) ([]raft.Transport, error) { return nil, errFault })
-	add("open returns too few", nil, map[string]string{"EveryField": "open returned 1 transports"}).suite =
-		transportSuite(func(_ int, timeout time.Duration) ([]raft.Transport, error) { return openInmem(1, timeout) })
-	testFaults(t, faults)
+	add("open fails", nil, map[string]string{"EveryField": "open 2 transports: no, thanks"}).Suite =
+		TransportSuite(func(int, time.Duration) ([]raft.Transport, error) { return nil, errFault })
+	add("open returns too few", nil, map[string]string{"EveryField": "open returned 1 transports"}).Suite =
+		TransportSuite(func(_ int, timeout time.Duration) ([]raft.Transport, error) { return OpenInmem(1, timeout) })
+	TestFaults(t, faults)
 }
 
-// halfDuplex is a faulty StreamLayer whose accepted connections allow one Read or Write at a time.
-type halfDuplex struct{ raft.StreamLayer }
-
-type halfDuplexConn struct {
-	net.Conn
-	turn chan struct{}
-}
-
-func (h halfDuplex) Accept() (net.Conn, error) {
-	conn, err := h.StreamLayer.Accept()
-	return halfDuplexConn{conn, make(chan struct{}, 1)}, err
-}
-
-func (c halfDuplexConn) Read(b []byte) (int, error)  { return c.inTurn(c.Conn.Read, b) }
-func (c halfDuplexConn) Write(b []byte) (int, error) { return c.inTurn(c.Conn.Write, b) }
-
-func (c halfDuplexConn) inTurn(call func([]byte) (int, error), b []byte) (int, error) {
-	c.turn <- struct{}{}
-	defer func() { <-c.turn }()
-	return call(b)
-}
-
-func TestCheckTransportFindsAHalfDuplexStreamLayer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var network StreamNetwork
-		s := transportSuite(func(n int, timeout time.Duration) (all []raft.Transport, _ error) {
-			for i := range n {
-				all = append(all, raft.NewNetworkTransport(halfDuplex{network.Listen(fmt.Sprint(serverID(i), ":1"))}, 2, timeout, io.Discard))
+// CheckTransport accepts a transport that drops the field Cluster, and rejects one that
+// changes it.
+func TestCheckTransportClusterField(t *testing.T) {
+	keep := func(field uint64) uint64 { return field }
+	drop := func(uint64) uint64 { return 0 }
+	for _, tt := range []struct {
+		name              string
+		request, response func(uint64) uint64
+		isGarbled         bool
+	}{
+		{"dropped", drop, drop, false},
+		{"dropped in requests", drop, keep, false},
+		{"cut to 32 bits", func(f uint64) uint64 { return f & (1<<32 - 1) }, keep, true},
+		{"without its lowest bit", keep, func(f uint64) uint64 { return f &^ 1 }, true},
+		{"rounded", func(f uint64) uint64 { return f &^ (1<<11 - 1) }, keep, true},
+		{"made up", keep, func(f uint64) uint64 { return max(f, 1) }, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			checks := faultyTransports(func() faultyTransport {
+				return faultyTransport{append: func(t *raft.InmemTransport, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+					sent := *req
+					sent.Cluster = tt.request(sent.Cluster)
+					err := t.AppendEntries("", target, &sent, resp)
+					resp.Cluster = tt.response(resp.Cluster)
+					return err
+				}}
+			}, func(*raft.InmemTransport) {})
+			var findings []string
+			for _, c := range checks {
+				if c.Name == "EveryField" || c.Name == "RequestIsTheReceivers" || c.Name == "Heartbeats" {
+					findings = append(findings, Examine(c, t.TempDir(), CheckLimit).Findings...)
+				}
 			}
-			return all, nil
+			got := strings.Join(findings, "\n")
+			if tt.isGarbled && !strings.Contains(got, "Cluster is") || !tt.isGarbled && got != "" {
+				t.Errorf("the checks say %q", got)
+			}
 		})
-		i := slices.IndexFunc(s, func(c check[*probe]) bool { return c.name == "EveryField" })
-		if got := strings.Join(examine(s[i], t.TempDir(), time.Hour).findings, "\n"); !strings.Contains(got, "timeout") {
-			t.Errorf("the check says %q, want a timeout", got)
-		}
-	})
+	}
 }

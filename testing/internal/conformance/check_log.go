@@ -1,33 +1,17 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
 	"math"
 	"math/rand/v2"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// CheckLogStore tests an implementation of [raft.LogStore], including the optional interfaces
-// [raft.RangeLogStore], [raft.MonotonicLogStore] and [raft.CommitTrackingLogStore]. A store that is
-// also a [raft.StableStore] must keep those keys apart from its entries. Each check is a subtest of
-// t with a fresh store.
-//
-// open opens the store in a directory, which is empty at first. To check persistence, the suite
-// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
-// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
-// The suite cannot detect a missing fsync, which loses data only when the power fails.
-func CheckLogStore(t *testing.T, open func(dir string) (raft.LogStore, error), options ...CheckOption) {
-	t.Helper()
-	o := newCheckOptions(options)
-	logStoreSuite(open, o).test(t, o)
-}
-
-func logStoreSuite(open func(dir string) (raft.LogStore, error), o *checkOptions) suite {
-	return bindChecks(logStoreChecks, func(p *probe) *logProbe {
+func LogStoreSuite(open func(dir string) (raft.LogStore, error), o *Options) Suite {
+	return BindChecks(logStoreChecks, func(p *Probe) *logProbe {
 		l := &logProbe{openStore: newOpenStore(p, open, o), model: map[uint64]*raft.Log{}, touched: map[uint64]bool{}}
 		m, ok := l.store.(raft.MonotonicLogStore)
 		l.monotonic = ok && m.IsMonotonic()
@@ -35,7 +19,7 @@ func logStoreSuite(open func(dir string) (raft.LogStore, error), o *checkOptions
 	})
 }
 
-var logStoreChecks = []check[*logProbe]{
+var logStoreChecks = []Check[*logProbe]{
 	{
 		"EmptyStore",
 		"a store without entries has FirstIndex 0 and LastIndex 0, and GetLog returns exactly ErrLogNotFound",
@@ -71,9 +55,9 @@ var logStoreChecks = []check[*logProbe]{
 		func(l *logProbe) {
 			var batch []*raft.Log
 			for i, size := range []int{0, 1, 4095, 4096, 65536, 1<<20 + 3, 3 << 20, 0} {
-				e := logEntry(uint64(i+1), 1)
-				e.Data = pattern(size, uint64(i))
-				e.Extensions = pattern(size/2, uint64(i)+100)
+				e := LogEntry(uint64(i+1), 1)
+				e.Data = Pattern(size, uint64(i))
+				e.Extensions = Pattern(size/2, uint64(i)+100)
 				batch = append(batch, e)
 			}
 			l.storeBatch(batch)
@@ -86,8 +70,8 @@ var logStoreChecks = []check[*logProbe]{
 		"a follower acknowledges entries that its store does not have, so a committed entry can be lost",
 		func(l *logProbe) {
 			l.put(1, 1, 1)
-			l.must(l.store.StoreLogs(nil), "StoreLogs(nil)")
-			l.must(l.store.StoreLogs([]*raft.Log{}), "StoreLogs of an empty slice")
+			l.Must(l.store.StoreLogs(nil), "StoreLogs(nil)")
+			l.Must(l.store.StoreLogs([]*raft.Log{}), "StoreLogs of an empty slice")
 			l.verify()
 			l.put(2, 1001, 2)
 			l.verifyAndReopen()
@@ -101,9 +85,9 @@ var logStoreChecks = []check[*logProbe]{
 		"the leader's log view and its store drift apart",
 		func(l *logProbe) {
 			for i := range uint64(20) {
-				e := logEntry(i+1, 1)
+				e := LogEntry(i+1, 1)
 				l.record("StoreLog %d", e.Index)
-				l.must(l.store.StoreLog(e), "after %s", l.history())
+				l.Must(l.store.StoreLog(e), "after %s", l.history())
 				l.remember(e)
 				l.verifyEnds()
 			}
@@ -249,13 +233,13 @@ var logStoreChecks = []check[*logProbe]{
 		"GetLog overwrites every field of the Log that it is given",
 		"an entry without Data or Extensions is applied with those of another one",
 		func(l *logProbe) {
-			full, bare := logEntry(1, 1), &raft.Log{Index: 2, Term: 1}
+			full, bare := LogEntry(1, 1), &raft.Log{Index: 2, Term: 1}
 			l.storeBatch([]*raft.Log{full, bare})
 			for range 2 {
-				got := *logEntry(77, 7)
-				l.must(l.store.GetLog(2, &got), "GetLog(2)")
+				got := *LogEntry(77, 7)
+				l.Must(l.store.GetLog(2, &got), "GetLog(2)")
 				if diff := diffLog(&got, bare); diff != "" {
-					l.errorf("GetLog(2) into a Log that was used before: %s", diff)
+					l.Errorf("GetLog(2) into a Log that was used before: %s", diff)
 				}
 				l.reopen()
 			}
@@ -267,11 +251,11 @@ var logStoreChecks = []check[*logProbe]{
 		"the Data of an entry that is still in use, for example in a LogCache, is overwritten with another entry's Data",
 		func(l *logProbe) {
 			l.put(1, 2, 1)
-			before := pattern(1000, 1)
+			before := Pattern(1000, 1)
 			got := raft.Log{Data: before, Extensions: before}
-			l.must(l.store.GetLog(1, &got), "GetLog(1)")
-			if !bytes.Equal(before, pattern(1000, 1)) {
-				l.errorf("GetLog(1) has written into the slice that was in Log.Data before")
+			l.Must(l.store.GetLog(1, &got), "GetLog(1)")
+			if !bytes.Equal(before, Pattern(1000, 1)) {
+				l.Errorf("GetLog(1) has written into the slice that was in Log.Data before")
 			}
 		},
 	},
@@ -306,9 +290,9 @@ var logStoreChecks = []check[*logProbe]{
 		func(l *logProbe) {
 			tracker := l.tracker()
 			l.put(1, 5, 1)
-			l.must(tracker.StageCommitIndex(6), "StageCommitIndex")
+			l.Must(tracker.StageCommitIndex(6), "StageCommitIndex")
 			if l.volatile {
-				l.skipf("the store is in memory")
+				l.Skipf("the store is in memory")
 			}
 			l.reopen()
 			l.verifyCommitIndex(0)
@@ -326,7 +310,7 @@ func (l *logProbe) checkFields() {
 		{Term: math.MaxUint64, Data: []byte("data")},
 		{Term: 1 << 33, Extensions: []byte("extensions")},
 		{Data: []byte{}, Extensions: []byte{}},
-		{Data: pattern(256, 1), Extensions: pattern(300, 2)},
+		{Data: Pattern(256, 1), Extensions: Pattern(300, 2)},
 		{Data: bytes.Repeat([]byte{0}, 20), Extensions: bytes.Repeat([]byte{255}, 20)},
 		{Type: raft.LogNoop},
 		{Type: raft.LogAddPeerDeprecated, Data: []byte("peers")},
@@ -349,7 +333,7 @@ func (l *logProbe) checkOverwrite() {
 	if l.monotonic {
 		err := l.store.StoreLogs(logEntries(3, 4, 2))
 		if err == nil {
-			l.skipf("the store is monotonic and has its own way to overwrite")
+			l.Skipf("the store is monotonic and has its own way to overwrite")
 		}
 		l.verifyAndReopen()
 		return
@@ -365,10 +349,10 @@ func (l *logProbe) checkGap() {
 	if l.monotonic {
 		for _, batch := range [][]*raft.Log{
 			logEntries(5, 6, 1),
-			{logEntry(4, 1), logEntry(6, 1)},
+			{LogEntry(4, 1), LogEntry(6, 1)},
 		} {
 			if err := l.store.StoreLogs(batch); err == nil {
-				l.errorf("after %s the store took the entries %d to %d", l.history(), batch[0].Index, batch[1].Index)
+				l.Errorf("after %s the store took the entries %d to %d", l.history(), batch[0].Index, batch[1].Index)
 			}
 			l.verifyAndReopen()
 		}
@@ -389,7 +373,7 @@ func (l *logProbe) checkAliasing() {
 	clear(batch)
 
 	var got raft.Log
-	l.must(l.store.GetLog(2, &got), "GetLog(2)")
+	l.Must(l.store.GetLog(2, &got), "GetLog(2)")
 	got.Index, got.Term, got.Type = 99, 99, 99
 	got.Data, got.Extensions, got.AppendedAt = nil, nil, time.Time{}
 	l.verifyAndReopen()
@@ -400,7 +384,7 @@ func (l *logProbe) checkAliasing() {
 func (l *logProbe) checkRanges() {
 	l.ranges() // skips the check unless the store is a RangeLogStore
 	verify := func(low, high uint64) {
-		for first := low; first <= high && !l.failed(); first++ {
+		for first := low; first <= high && !l.Failed(); first++ {
 			for last := first - 1; last <= high; last++ {
 				for enough := range int(last-first) + 3 {
 					l.verifyRange(first, last, enough+1)
@@ -428,7 +412,7 @@ func (l *logProbe) checkRanges() {
 func (l *logProbe) checkRandom() {
 	const seed, operations = 1, 150
 	rng := rand.New(rand.NewPCG(seed, 0))
-	for term := uint64(1); term <= operations && !l.failed(); term++ {
+	for term := uint64(1); term <= operations && !l.Failed(); term++ {
 		first, last := l.ends()
 		switch n := uint64(rng.IntN(10)); {
 		case last == 0:
@@ -472,17 +456,17 @@ func (l *logProbe) checkConcurrency() {
 		last, err := l.store.LastIndex()
 		switch after := top.Load(); {
 		case err != nil:
-			l.errorf("LastIndex beside a writer: %v", err)
+			l.Errorf("LastIndex beside a writer: %v", err)
 		case last < before || last > after:
-			l.errorf("LastIndex beside a writer is %d, but %d is stored and nothing above %d", last, before, after)
+			l.Errorf("LastIndex beside a writer is %d, but %d is stored and nothing above %d", last, before, after)
 		}
 		before = gone.Load()
 		first, err := l.store.FirstIndex()
 		switch after := low.Load(); {
 		case err != nil:
-			l.errorf("FirstIndex beside a writer: %v", err)
+			l.Errorf("FirstIndex beside a writer: %v", err)
 		case before > 0 && first <= before || first > after:
-			l.errorf("FirstIndex beside a writer is %d, but %d is deleted and %d is not", first, before, after)
+			l.Errorf("FirstIndex beside a writer is %d, but %d is deleted and %d is not", first, before, after)
 		}
 	}
 	read := func(rng *rand.Rand) {
@@ -496,14 +480,14 @@ func (l *logProbe) checkConcurrency() {
 		switch {
 		case err == raft.ErrLogNotFound && index < low.Load():
 		case err != nil:
-			l.errorf("GetLog(%d) beside a writer, of an entry that is stored: %v", index, err)
+			l.Errorf("GetLog(%d) beside a writer, of an entry that is stored: %v", index, err)
 		default:
-			if diff := diffLog(&got, logEntry(index, got.Term)); diff != "" {
-				l.errorf("GetLog(%d) beside a writer: %s", index, diff)
+			if diff := diffLog(&got, LogEntry(index, got.Term)); diff != "" {
+				l.Errorf("GetLog(%d) beside a writer: %s", index, diff)
 			}
 		}
 	}
-	ranges, _ := readsRanges(l.store)
+	ranges, _ := ReadsRanges(l.store)
 	readRange := func(rng *rand.Rand) {
 		from, to := low.Load(), high.Load()
 		if ranges == nil || to < from {
@@ -512,8 +496,8 @@ func (l *logProbe) checkConcurrency() {
 		from += rng.Uint64N(to - from + 1)
 		next := from
 		err := ranges.ReadLogs(from, to, func(got *raft.Log) bool {
-			if diff := diffLog(got, logEntry(next, got.Term)); diff != "" {
-				l.errorf("ReadLogs(%d, %d) beside a writer, at entry %d: %s", from, to, next, diff)
+			if diff := diffLog(got, LogEntry(next, got.Term)); diff != "" {
+				l.Errorf("ReadLogs(%d, %d) beside a writer, at entry %d: %s", from, to, next, diff)
 			}
 			next++
 			return true
@@ -521,17 +505,17 @@ func (l *logProbe) checkConcurrency() {
 		switch {
 		case err == raft.ErrLogNotFound && next < low.Load():
 		case err != nil:
-			l.errorf("ReadLogs(%d, %d) beside a writer, of entries that are stored: %v at entry %d", from, to, err, next)
+			l.Errorf("ReadLogs(%d, %d) beside a writer, of entries that are stored: %v at entry %d", from, to, err, next)
 		case next != to+1:
-			l.errorf("ReadLogs(%d, %d) beside a writer has ended before entry %d", from, to, next)
+			l.Errorf("ReadLogs(%d, %d) beside a writer has ended before entry %d", from, to, next)
 		}
 	}
 	var readers []<-chan struct{}
 	for i := range uint64(2) {
-		readers = append(readers, l.spawn(func() {
+		readers = append(readers, l.Spawn(func() {
 			rng := rand.New(rand.NewPCG(i, 0))
 			for last := false; !last; { // one more pass after the writer has finished
-				last = stop.Load() || l.failed()
+				last = stop.Load() || l.Failed()
 				look()
 				read(rng)
 				readRange(rng)
@@ -546,7 +530,7 @@ func (l *logProbe) checkConcurrency() {
 	}()
 
 	next := uint64(1)
-	for term := uint64(1); term <= rounds && !l.failed(); term++ {
+	for term := uint64(1); term <= rounds && !l.Failed(); term++ {
 		top.Store(next + batch - 1)
 		l.put(next, next+batch-1, term)
 		next += batch
@@ -569,7 +553,7 @@ func (l *logProbe) checkCommitIndex() {
 	l.put(1, 5, 1)
 	l.verifyCommitIndex(0)
 
-	l.must(tracker.StageCommitIndex(7), "StageCommitIndex(7)")
+	l.Must(tracker.StageCommitIndex(7), "StageCommitIndex(7)")
 	l.put(6, 9, 1)
 	l.verifyCommitIndex(7)
 	l.reopen()
@@ -578,7 +562,7 @@ func (l *logProbe) checkCommitIndex() {
 	tracker = l.tracker()
 	l.put(10, 12, 1)
 	l.verifyCommitIndex(7)
-	l.must(tracker.StageCommitIndex(13), "StageCommitIndex(13)")
+	l.Must(tracker.StageCommitIndex(13), "StageCommitIndex(13)")
 	l.put(13, 13, 1)
 	l.verifyCommitIndex(13)
 	l.remove(1, 8)
@@ -593,17 +577,17 @@ func (l *logProbe) checkCommitIndex() {
 func (l *logProbe) checkStableKeys() {
 	stable, ok := l.store.(raft.StableStore)
 	if !ok {
-		l.skipf("the store is not a StableStore")
+		l.Skipf("the store is not a StableStore")
 	}
 	l.record("stored a term and a vote")
-	l.must(stable.SetUint64([]byte("CurrentTerm"), 7), "SetUint64")
-	l.must(stable.Set([]byte("LastVoteCand"), []byte("candidate")), "Set")
+	l.Must(stable.SetUint64([]byte("CurrentTerm"), 7), "SetUint64")
+	l.Must(stable.Set([]byte("LastVoteCand"), []byte("candidate")), "Set")
 	l.verifyAndReopen()
 	l.put(1, 5, 7)
 	l.verifyAndReopen()
 	l.remove(1, 5)
 	l.verifyAndReopen()
 	if term, err := l.store.(raft.StableStore).GetUint64([]byte("CurrentTerm")); term != 7 || err != nil {
-		l.errorf("after %s: CurrentTerm is %d, error %v, want 7", l.history(), term, err)
+		l.Errorf("after %s: CurrentTerm is %d, error %v, want 7", l.history(), term, err)
 	}
 }

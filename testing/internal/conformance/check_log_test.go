@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"encoding/binary"
@@ -96,17 +96,17 @@ func (s mixedStore) LastIndex() (uint64, error) {
 
 func TestCheckLogStoreFindsFaults(t *testing.T) {
 	mixed := durable(func() raft.LogStore { return mixedStore{raft.NewInmemStore()} })
-	faults := []fault{{
-		name: "stable keys among the entries", suite: logStoreSuite(mixed, &checkOptions{}),
-		found: map[string]string{"StableKeys": "stored a term and a vote: LastIndex is"},
+	faults := []Fault{{
+		Name: "stable keys among the entries", Suite: LogStoreSuite(mixed, &Options{}),
+		Found: map[string]string{"StableKeys": "stored a term and a vote: LastIndex is"},
 	}}
-	add := func(name string, f faultyLog, found map[string]string) *fault {
+	add := func(name string, f faultyLog, found map[string]string) *Fault {
 		open := durable(func() raft.LogStore {
 			f := f
 			f.LogStore = raft.NewInmemStore()
 			return &f
 		})
-		faults = append(faults, fault{name: name, suite: logStoreSuite(open, &checkOptions{}), found: found})
+		faults = append(faults, Fault{Name: name, Suite: LogStoreSuite(open, &Options{}), Found: found})
 		return &faults[len(faults)-1]
 	}
 	ends := func(s raft.LogStore) (first, last uint64) {
@@ -313,33 +313,33 @@ func TestCheckLogStoreFindsFaults(t *testing.T) {
 		<-released
 		return 0, nil
 	}}, map[string]string{"EmptyStore": "a call has not returned"})
-	hang.limit, hang.release = 100*time.Millisecond, func() { close(released) }
+	hang.Limit, hang.Release = 100*time.Millisecond, func() { close(released) }
 	add("Close fails", faultyLog{close: func() error { return errFault }}, map[string]string{"EmptyStore": "Close: no, thanks"})
 
 	kept := map[string]*keptSlices{}
 	faults = append(faults,
-		fault{
-			name: "the slice is kept",
-			suite: logStoreSuite(func(dir string) (raft.LogStore, error) {
+		Fault{
+			Name: "the slice is kept",
+			Suite: LogStoreSuite(func(dir string) (raft.LogStore, error) {
 				if kept[dir] == nil {
 					kept[dir] = &keptSlices{LogStore: raft.NewInmemStore()}
 				}
 				return kept[dir], nil
-			}, &checkOptions{}),
-			found: map[string]string{"CallersSlice": "panic"},
+			}, &Options{}),
+			Found: map[string]string{"CallersSlice": "panic"},
 		},
-		fault{
-			name:  "nothing survives",
-			suite: logStoreSuite(func(string) (raft.LogStore, error) { return raft.NewInmemStore(), nil }, &checkOptions{}),
-			found: map[string]string{"EveryField": "reopened: LastIndex is 0", "RandomOperations": "reopened"},
+		Fault{
+			Name:  "nothing survives",
+			Suite: LogStoreSuite(func(string) (raft.LogStore, error) { return raft.NewInmemStore(), nil }, &Options{}),
+			Found: map[string]string{"EveryField": "reopened: LastIndex is 0", "RandomOperations": "reopened"},
 		},
-		fault{
-			name:  "open fails",
-			suite: logStoreSuite(func(string) (raft.LogStore, error) { return nil, errFault }, &checkOptions{}),
-			found: map[string]string{"EmptyStore": "open: no, thanks"},
+		Fault{
+			Name:  "open fails",
+			Suite: LogStoreSuite(func(string) (raft.LogStore, error) { return nil, errFault }, &Options{}),
+			Found: map[string]string{"EmptyStore": "open: no, thanks"},
 		},
 	)
-	testFaults(t, faults)
+	TestFaults(t, faults)
 }
 
 // keptSlices is a faulty log store. It keeps the slices passed to StoreLogs without copying them,
@@ -395,19 +395,19 @@ func (c *commitLog) StoreLogs(logs []*raft.Log) error {
 func (c *commitLog) GetCommitIndex() (uint64, error) { return c.commit, nil }
 
 func TestCheckLogStoreFindsFaultsOfTheCommitIndex(t *testing.T) {
-	var faults []fault
+	var faults []Fault
 	add := func(name string, c commitLog, found map[string]string) {
 		open := durable(func() raft.LogStore {
 			c := c
 			c.InmemStore = raft.NewInmemStore()
 			return &c
 		})
-		faults = append(faults, fault{name: name, suite: logStoreSuite(open, &checkOptions{}), found: found})
+		faults = append(faults, Fault{Name: name, Suite: LogStoreSuite(open, &Options{}), Found: found})
 	}
 	add("durable without entries", commitLog{atOnce: true}, map[string]string{"CommitIndexWithoutEntries": "GetCommitIndex is 6"})
 	add("never durable", commitLog{never: true}, map[string]string{"CommitIndex": "GetCommitIndex is 0, error <nil>, want 7"})
 	add("forgotten with the next entries", commitLog{forgetful: true}, map[string]string{"CommitIndex": "StoreLogs 10 to 12: GetCommitIndex is 0"})
-	testFaults(t, faults)
+	TestFaults(t, faults)
 }
 
 // rangesLog is a store with faults in ReadLogs.
@@ -423,10 +423,10 @@ func (r *rangesLog) ReadLogs(first, last uint64, visit func(*raft.Log) bool) err
 }
 
 func TestCheckLogStoreFindsFaultsOfRanges(t *testing.T) {
-	var faults []fault
+	var faults []Fault
 	add := func(name string, found map[string]string, read func(s raft.LogStore, first, last uint64, visit func(*raft.Log) bool) error) {
 		open := durable(func() raft.LogStore { return &rangesLog{raft.NewInmemStore(), read} })
-		faults = append(faults, fault{name: name, suite: logStoreSuite(open, &checkOptions{}), found: found})
+		faults = append(faults, Fault{Name: name, Suite: LogStoreSuite(open, &Options{}), Found: found})
 	}
 	add("a gap is no error", map[string]string{"Ranges": "returns error <nil> (<nil>) at the missing entry 1"}, func(s raft.LogStore, first, last uint64, visit func(*raft.Log) bool) error {
 		if err := raft.ReadLogs(s, first, last, visit); err != raft.ErrLogNotFound {
@@ -477,5 +477,5 @@ func TestCheckLogStoreFindsFaultsOfRanges(t *testing.T) {
 			return visit(&e)
 		})
 	})
-	testFaults(t, faults)
+	TestFaults(t, faults)
 }

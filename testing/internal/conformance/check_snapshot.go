@@ -1,4 +1,4 @@
-package rafttest
+package conformance
 
 import (
 	"bytes"
@@ -12,34 +12,18 @@ import (
 	"reflect"
 	"slices"
 	"sync/atomic"
-	"testing"
 	"testing/iotest"
 
 	"github.com/hashicorp/raft"
 )
 
-// CheckSnapshotStore tests an implementation of [raft.SnapshotStore]. Each check is a subtest of t
-// with a fresh store. The store may retain any number of older snapshots. One check searches the
-// store's files for the bytes of a snapshot, and corrupts them. The suite does not fit a store that
-// lists the FSM's live state instead of the snapshots that it was given.
-//
-// open opens the store in a directory, which is empty at first. To check persistence, the suite
-// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
-// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
-// The suite cannot detect a missing fsync, which loses data only when the power fails.
-func CheckSnapshotStore(t *testing.T, open func(dir string) (raft.SnapshotStore, error), options ...CheckOption) {
-	t.Helper()
-	o := newCheckOptions(options)
-	snapshotStoreSuite(open, o).test(t, o)
-}
-
-func snapshotStoreSuite(open func(dir string) (raft.SnapshotStore, error), o *checkOptions) suite {
-	return bindChecks(snapshotStoreChecks, func(p *probe) *snapshotProbe {
+func SnapshotStoreSuite(open func(dir string) (raft.SnapshotStore, error), o *Options) Suite {
+	return BindChecks(snapshotStoreChecks, func(p *Probe) *snapshotProbe {
 		return &snapshotProbe{newOpenStore(p, open, o)}
 	})
 }
 
-var snapshotStoreChecks = []check[*snapshotProbe]{
+var snapshotStoreChecks = []Check[*snapshotProbe]{
 	{
 		"EmptyStore",
 		"an empty store lists no snapshot, and Open fails for every ID",
@@ -49,7 +33,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 				s.verifyList()
 				for _, id := range []string{"1-1-1", "", "..", "no such"} {
 					if meta, r, err := s.store.Open(id); err == nil {
-						s.errorf("Open(%q) of an empty store returns no error, but %v and %v", id, meta, r)
+						s.Errorf("Open(%q) of an empty store returns no error, but %v and %v", id, meta, r)
 					}
 				}
 				s.reopen()
@@ -120,7 +104,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			s.fill(b, second)
 			s.finish(b, second)
 			if first.id == second.id {
-				s.errorf("both snapshots have the ID %q", first.id)
+				s.Errorf("both snapshots have the ID %q", first.id)
 			}
 			s.verifyOpen(second)
 			s.verifyOrder()
@@ -134,13 +118,13 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			before, after := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
 			sink := s.create(after)
 			// Close the sink's files, as the exit of a real process would.
-			s.cleanup(func() { _ = sink.Cancel() })
+			s.Cleanup(func() { _ = sink.Cancel() })
 			s.verifyList()
 			s.write(before)
 			s.fill(sink, after)
 			s.verifyList(before)
 			if meta, _, err := s.store.Open(sink.ID()); err == nil {
-				s.errorf("Open of a snapshot that is not finished returns %+v", meta)
+				s.Errorf("Open of a snapshot that is not finished returns %+v", meta)
 			}
 			s.reopen()
 			s.verifyList(before)
@@ -156,15 +140,15 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			s.write(before)
 			sink := s.create(cancelled)
 			s.fill(sink, cancelled)
-			s.must(sink.Cancel(), "Cancel")
+			s.Must(sink.Cancel(), "Cancel")
 			s.cancelEnded(sink)
 			if err := sink.Close(); err == nil {
-				s.errorf("Close after Cancel returns nil, as if there were a snapshot")
+				s.Errorf("Close after Cancel returns nil, as if there were a snapshot")
 			}
 			for range 2 {
 				s.verifyList(before)
 				if _, _, err := s.store.Open(sink.ID()); err == nil {
-					s.errorf("Open of a cancelled snapshot returns no error")
+					s.Errorf("Open of a cancelled snapshot returns no error")
 				}
 				s.reopen()
 			}
@@ -191,9 +175,9 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			// A server ignores some errors, such as an included sink's refusal of a repeated block.
 			if second != nil {
 				if s.recoverFrom(snap) != nil {
-					s.fatalf("a second Close: %v", second)
+					s.Fatalf("a second Close: %v", second)
 				}
-				s.tolerate()
+				s.Tolerate()
 			}
 		},
 	},
@@ -232,7 +216,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			a.id, b.id = sinkA.ID(), sinkB.ID()
 			s.finish(sinkA, a)
 			s.verifyOpen(a)
-			<-s.spawn(func() { s.finish(sinkB, b) })
+			<-s.Spawn(func() { s.finish(sinkB, b) })
 			s.verifyOpen(b)
 			s.verifyNewest(b)
 			slow, newer := newSnapshotOf(11, 2, 1000), newSnapshotOf(13, 2, 1000)
@@ -257,7 +241,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			snap := newSnapshotOf(5, 2, 1000)
 			config := snap.config.Clone()
 			sink, err := s.store.Create(1, snap.index, snap.term, config, snap.configIndex, checkTransport())
-			s.must(err, "Create")
+			s.Must(err, "Create")
 			config.Servers[0].ID = "changed"
 			buf := bytes.Clone(snap.data)
 			s.writeTo(sink, buf)
@@ -278,19 +262,19 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 			old := newSnapshotOf(1, 1, 300_000)
 			s.write(old)
 			_, r, err := s.store.Open(old.id)
-			s.must(err, "Open")
+			s.Must(err, "Open")
 			head := make([]byte, 100)
 			_, err = io.ReadFull(r, head)
-			s.must(err, "read")
+			s.Must(err, "read")
 			for i := range uint64(8) {
 				s.write(newSnapshotOf(i+2, 1, 300_000))
 			}
 			tail, err := io.ReadAll(r)
-			s.must(err, "read of a snapshot that is not the newest any more")
+			s.Must(err, "read of a snapshot that is not the newest any more")
 			if !bytes.Equal(append(head, tail...), old.data) {
-				s.errorf("the bytes of an open snapshot have changed")
+				s.Errorf("the bytes of an open snapshot have changed")
 			}
-			s.must(r.Close(), "close the reader")
+			s.Must(r.Close(), "close the reader")
 		},
 	},
 	{
@@ -315,37 +299,37 @@ func (s *snapshotProbe) checkConcurrency() {
 		least := stored.Load()
 		metas, err := s.store.List()
 		if err != nil {
-			s.errorf("List beside a writer: %v", err)
+			s.Errorf("List beside a writer: %v", err)
 			return
 		}
 		if len(metas) == 0 {
 			if least > 0 {
-				s.errorf("List beside a writer returns nothing, but %d snapshots are stored", least)
+				s.Errorf("List beside a writer returns nothing, but %d snapshots are stored", least)
 			}
 			return
 		}
 		if metas[0].Index < least {
-			s.errorf("List beside a writer returns %d as the newest, but %d is stored", metas[0].Index, least)
+			s.Errorf("List beside a writer returns %d as the newest, but %d is stored", metas[0].Index, least)
 		}
 		_, r, err := s.store.Open(metas[0].ID)
 		if err != nil {
 			// The error is acceptable if a newer snapshot has replaced this one meanwhile.
 			if now, listErr := s.store.List(); listErr == nil && len(now) > 0 && now[0].ID == metas[0].ID {
-				s.errorf("Open of the newest snapshot beside a writer: %v", err)
+				s.Errorf("Open of the newest snapshot beside a writer: %v", err)
 			}
 			return
 		}
 		defer r.Close()
 		want := newSnapshotOf(metas[0].Index, 1, 20_000).data
 		if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, want) {
-			s.errorf("beside a writer: read %d bytes, error %v, which are not those of snapshot %d", len(got), err, metas[0].Index)
+			s.Errorf("beside a writer: read %d bytes, error %v, which are not those of snapshot %d", len(got), err, metas[0].Index)
 		}
 	}
 	var readers []<-chan struct{}
 	for range 3 {
-		readers = append(readers, s.spawn(func() {
+		readers = append(readers, s.Spawn(func() {
 			for last := false; !last; { // one more pass after the writer has finished
-				last = stop.Load() || s.failed()
+				last = stop.Load() || s.Failed()
 				look()
 			}
 		}))
@@ -356,7 +340,7 @@ func (s *snapshotProbe) checkConcurrency() {
 			<-done
 		}
 	}()
-	for i := uint64(1); i <= snapshots && !s.failed(); i++ {
+	for i := uint64(1); i <= snapshots && !s.Failed(); i++ {
 		s.write(newSnapshotOf(i, 1, 20_000))
 		stored.Store(i)
 	}
@@ -364,7 +348,7 @@ func (s *snapshotProbe) checkConcurrency() {
 
 func (s *snapshotProbe) checkDamage() {
 	if s.volatile {
-		s.skipf("the store is in memory")
+		s.Skipf("the store is in memory")
 	}
 	for i, damage := range []func([]byte) []byte{
 		func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
@@ -378,12 +362,12 @@ func (s *snapshotProbe) checkDamage() {
 		s.close()
 		path, content := s.fileWith(snap.data)
 		if path == "" {
-			s.skipf("no file contains exactly the bytes of a snapshot, so the check cannot damage one")
+			s.Skipf("no file contains exactly the bytes of a snapshot, so the check cannot damage one")
 		}
-		s.must(os.WriteFile(path, damage(content), 0o600), "damage the snapshot")
+		s.Must(os.WriteFile(path, damage(content), 0o600), "damage the snapshot")
 		s.openNow()
 		if err := s.read(snap); err == nil {
-			s.errorf("damage %d of %s: neither Open nor the reader returned an error", i+1, filepath.Base(path))
+			s.Errorf("damage %d of %s: neither Open nor the reader returned an error", i+1, filepath.Base(path))
 		}
 		for _, meta := range s.list() {
 			if meta.Index == before.index {
@@ -396,7 +380,7 @@ func (s *snapshotProbe) checkDamage() {
 // fileWith searches the store's directory for a file whose content equals data. It returns the
 // file's path and content, or "" if there is none.
 func (s *snapshotProbe) fileWith(data []byte) (path string, content []byte) {
-	err := filepath.WalkDir(s.dir, func(name string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(s.Dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
@@ -406,7 +390,7 @@ func (s *snapshotProbe) fileWith(data []byte) (path string, content []byte) {
 		}
 		return err
 	})
-	s.must(err, "read the store's directory")
+	s.Must(err, "read the store's directory")
 	return path, content
 }
 
@@ -424,16 +408,21 @@ type snapshotOf struct {
 	data        []byte
 }
 
+// ConfigurationOf returns a configuration that is derived from index.
+func ConfigurationOf(index uint64) raft.Configuration {
+	return raft.Configuration{Servers: []raft.Server{
+		{Suffrage: raft.Voter, ID: raft.ServerID(fmt.Sprint("a", index)), Address: "10.0.0.1:8300"},
+		{Suffrage: raft.Nonvoter, ID: "b", Address: "10.0.0.2:8300"},
+	}}
+}
+
 // newSnapshotOf generates the data and metadata of a test snapshot; equal parameters give equal
 // content.
 func newSnapshotOf(index, term uint64, size int) *snapshotOf {
 	return &snapshotOf{
 		index: index, term: term, configIndex: index / 2,
-		config: raft.Configuration{Servers: []raft.Server{
-			{Suffrage: raft.Voter, ID: raft.ServerID(fmt.Sprint("a", index)), Address: "10.0.0.1:8300"},
-			{Suffrage: raft.Nonvoter, ID: "b", Address: "10.0.0.2:8300"},
-		}},
-		data: pattern(size, index),
+		config: ConfigurationOf(index),
+		data:   Pattern(size, index),
 	}
 }
 
@@ -452,7 +441,7 @@ func checkConfig(id raft.ServerID) *raft.Config {
 
 func (s *snapshotProbe) create(snap *snapshotOf) raft.SnapshotSink {
 	sink, err := s.store.Create(1, snap.index, snap.term, snap.config.Clone(), snap.configIndex, checkTransport())
-	s.must(err, "Create")
+	s.Must(err, "Create")
 	snap.id = sink.ID()
 	return sink
 }
@@ -468,7 +457,7 @@ func (s *snapshotProbe) fill(sink raft.SnapshotSink, snap *snapshotOf) {
 
 func (s *snapshotProbe) writeTo(sink raft.SnapshotSink, b []byte) {
 	if n, err := sink.Write(b); n != len(b) || err != nil {
-		s.fatalf("Write of %d bytes returns %d, error %v", len(b), n, err)
+		s.Fatalf("Write of %d bytes returns %d, error %v", len(b), n, err)
 	}
 }
 
@@ -493,9 +482,9 @@ func (s *snapshotProbe) tryWrite(snap *snapshotOf) {
 
 // finish closes a sink, and asks for its ID as a server does. A store may choose the ID only then.
 func (s *snapshotProbe) finish(sink raft.SnapshotSink, snap *snapshotOf) {
-	s.must(sink.Close(), "Close")
+	s.Must(sink.Close(), "Close")
 	if id := sink.ID(); id != snap.id {
-		s.tolerate()
+		s.Tolerate()
 		if !slices.ContainsFunc(s.list(), func(meta *raft.SnapshotMeta) bool { return meta.ID == snap.id }) {
 			snap.id = id
 		}
@@ -506,7 +495,7 @@ func (s *snapshotProbe) finish(sink raft.SnapshotSink, snap *snapshotOf) {
 // anyway, so the result does not matter.
 func (s *snapshotProbe) cancelEnded(sink raft.SnapshotSink) {
 	if sink.Cancel() != nil {
-		s.tolerate()
+		s.Tolerate()
 	}
 }
 
@@ -514,7 +503,7 @@ func (s *snapshotProbe) cancelEnded(sink raft.SnapshotSink) {
 // is the store's newest snapshot.
 func (s *snapshotProbe) recoverFrom(newest *snapshotOf) error {
 	store := raft.NewInmemStore()
-	s.must(store.SetUint64([]byte("CurrentTerm"), newest.term), "store a term")
+	s.Must(store.SetUint64([]byte("CurrentTerm"), newest.term), "store a term")
 	conf := checkConfig(newest.config.Servers[0].ID)
 	return raft.RecoverCluster(conf, new(restoresAnything), store, store, s.store, checkTransport(), newest.config)
 }
@@ -526,7 +515,7 @@ func (*restoresAnything) Restore(io.ReadCloser) error { return nil }
 
 func (s *snapshotProbe) list() []*raft.SnapshotMeta {
 	metas, err := s.store.List()
-	s.must(err, "List")
+	s.Must(err, "List")
 	return metas
 }
 
@@ -540,7 +529,7 @@ func (s *snapshotProbe) verifyList(want ...*snapshotOf) {
 		wantIDs = append(wantIDs, snap.id)
 	}
 	if !slices.Equal(ids, wantIDs) {
-		s.errorf("List returns the snapshots %q, want %q", ids, wantIDs)
+		s.Errorf("List returns the snapshots %q, want %q", ids, wantIDs)
 	}
 }
 
@@ -549,7 +538,7 @@ func (s *snapshotProbe) verifyList(want ...*snapshotOf) {
 func (s *snapshotProbe) verifyNewest(want *snapshotOf) {
 	metas := s.list()
 	if len(metas) == 0 {
-		s.errorf("List returns nothing, but snapshot %s is stored", want.id)
+		s.Errorf("List returns nothing, but snapshot %s is stored", want.id)
 		return
 	}
 	s.verifyMeta("List", metas[0], want)
@@ -561,7 +550,7 @@ func (s *snapshotProbe) verifyOrder() {
 	seen := map[string]bool{}
 	for i, meta := range metas {
 		if seen[meta.ID] {
-			s.errorf("List returns snapshot %s twice", meta.ID)
+			s.Errorf("List returns snapshot %s twice", meta.ID)
 		}
 		seen[meta.ID] = true
 		if i == 0 {
@@ -569,7 +558,7 @@ func (s *snapshotProbe) verifyOrder() {
 		}
 		newer := metas[i-1]
 		if c := cmp.Or(cmp.Compare(newer.Term, meta.Term), cmp.Compare(newer.Index, meta.Index)); c < 0 {
-			s.errorf("List returns index %d of term %d before %d of %d", newer.Index, newer.Term, meta.Index, meta.Term)
+			s.Errorf("List returns index %d of term %d before %d of %d", newer.Index, newer.Term, meta.Index, meta.Term)
 		}
 	}
 }
@@ -580,14 +569,14 @@ func (s *snapshotProbe) verifyMeta(call string, got *raft.SnapshotMeta, snap *sn
 		Configuration: snap.config, ConfigurationIndex: snap.configIndex, Size: int64(len(snap.data)),
 	}
 	if !reflect.DeepEqual(got, want) {
-		s.errorf("%s returns the metadata %+v, want %+v", call, got, want)
+		s.Errorf("%s returns the metadata %+v, want %+v", call, got, want)
 	}
 }
 
 // verifyOpen checks that a snapshot reads back unchanged.
 func (s *snapshotProbe) verifyOpen(snap *snapshotOf) {
 	if err := s.read(snap); err != nil {
-		s.errorf("snapshot %s: %v", snap.id, err)
+		s.Errorf("snapshot %s: %v", snap.id, err)
 	}
 }
 
@@ -602,10 +591,10 @@ func (s *snapshotProbe) read(snap *snapshotOf) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("can't be read: %w", err), r.Close())
 	}
-	s.must(r.Close(), "close the reader")
+	s.Must(r.Close(), "close the reader")
 	s.verifyMeta("Open", meta, snap)
 	if !bytes.Equal(got, snap.data) {
-		s.errorf("snapshot %s has %d other bytes than the %d that were written", snap.id, len(got), len(snap.data))
+		s.Errorf("snapshot %s has %d other bytes than the %d that were written", snap.id, len(got), len(snap.data))
 	}
 	return nil
 }
