@@ -17,7 +17,7 @@ import (
 type bound struct{ syncs, timeouts time.Duration }
 
 // TestPauses bounds the longest time for which any client has no success during a routine event.
-// docs/concepts/failures.md has these figures.
+// docs/reference/failures.md has these figures.
 func TestPauses(t *testing.T) {
 	const roundTrips = 40 * time.Millisecond
 	node, host := setups["raftnode"], setups["host"]

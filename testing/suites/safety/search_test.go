@@ -250,9 +250,13 @@ func TestExcusedOutagesHaveABound(t *testing.T) {
 }
 
 func TestManualListsEachExcusedLostWrite(t *testing.T) {
-	manual, err := os.ReadFile("../../../docs/concepts/failures.md")
-	if err != nil {
-		t.Fatal(err)
+	var manual []byte
+	for _, page := range []string{"concepts/failures.md", "reference/failures.md"} {
+		text, err := os.ReadFile("../../../docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		manual = append(manual, text...)
 	}
 	for _, e := range slices.Concat(excuses, knownFaults) {
 		if (strings.Contains(e.symptoms, string(words.LostWrite)) || e.symptoms == string(words.Erased)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way)) {
