@@ -101,7 +101,7 @@ func script(guide string) string {
 			b.WriteString(prints.ReplaceAllString(text, `[ "$$($1)" = "$2" ]`))
 			continue
 		}
-		if kind == "go" && !strings.HasPrefix(text, "package ") {
+		if !strings.Contains("\n"+text, "\npackage ") {
 			continue // TestManualShowsCompiledCode checks such an excerpt.
 		}
 		name := file.FindStringSubmatch(guide[:m[0]])
