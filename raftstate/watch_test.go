@@ -254,8 +254,9 @@ func TestFollowersLearnOfALoneCommitAtOnce(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		leader := c.leader(0)
 		for caller := range 2 {
+			time.Sleep(time.Second)
 			index := mustCall(c, leader+caller, setRow{1, 1})
-			synctest.Sleep(10 * time.Millisecond)
+			synctest.Sleep(time.Millisecond) // That is the way to a follower.
 			same(t, c.at(leader+2).Node.AppliedIndex(), index)
 
 			// Each write takes a request and an answer for each follower. A forwarded one also
