@@ -340,9 +340,9 @@ func (s *shared) mayBeOfOtherSurvivor(message any, own, term uint64, isAlone boo
 func (n *node) isOfFormerCluster(cmd any, term uint64) bool {
 	own := n.currentClusterID()
 	theirs, _ := clusterIDIn(cmd)
-	isProvisional := own.Bound() == 0 && own.ID() != 0
+	isBeingTakenBack := own.Bound() == 0 && own.ID() != 0 && n.leadership == nil && n.leader != serverRef{}
 	isFromBeforeRecovery := term > 0 && n.historyGuard.isRecoveredSince(entryID{term: term})
-	return isProvisional && theirs.Bound() != 0 && isFromBeforeRecovery
+	return isBeingTakenBack && theirs.Bound() != 0 && isFromBeforeRecovery
 }
 
 // checkAnswerOfOtherSurvivor returns an error for a response that may be another survivor's. If this
