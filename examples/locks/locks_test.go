@@ -421,9 +421,9 @@ func TestOutageEndsWatchesButNoLease(t *testing.T) {
 		s.cluster.Cut(1)
 		cut := time.Now()
 		s.expect(lines, "[]")
-		s.expect(lines, `[{"Error":"raftstate: this server has lost its leader`)
+		s.expect(lines, `[{"Error":"raftstate: this server may be missing changes`)
 		s.expect(lines, "end")
-		s.expect(waiter, "503 raftstate: this server has lost its leader")
+		s.expect(waiter, "503 raftstate: this server may be missing changes")
 		if silence := time.Since(cut); silence > 10*time.Second {
 			s.Errorf("the watch was silent for %v", silence)
 		}

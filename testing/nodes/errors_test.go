@@ -61,6 +61,7 @@ var libraryErrors = map[string]error{
 	"raftgroups.HalfRemovedError":        &raftgroups.HalfRemovedError{},
 	"raftonce.ErrBadTicket":              raftonce.ErrBadTicket,
 	"raftonce.ErrForgotten":              raftonce.ErrForgotten,
+	"raftstate.ErrCutOff":                raftstate.ErrCutOff,
 	"raftstate.ErrKeyReused":             raftstate.ErrKeyReused,
 	"raftstate.ErrRejected":              raftstate.ErrRejected,
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
