@@ -107,7 +107,7 @@ func RareDeviation(check, reason string) CheckOption {
 }
 
 func newCheckOptions(options []CheckOption) *checkOptions {
-	o := &checkOptions{Options: conformance.Options{Deviations: map[string]conformance.Deviation{}}}
+	o := &checkOptions{Deviations: map[string]conformance.Deviation{}}
 	for _, option := range options {
 		option(o)
 	}
