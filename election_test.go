@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// This file tests elections: campaigns and votes, fast failover and the election timer.
+// This file tests elections: campaigns, votes and the election timer.
 
 // A vote counts only for the campaign that requested it, not for a later one.
 func TestVoteOfAnEarlierCampaign(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file has the guards for recoveries: one for the survivors of a recovery, and one for separate
-// recoveries.
+// This file has the guards for recoveries: one for the survivors of a recovery, and one for
+// separate recoveries.
 //
 // Suppose that B and C lose their disks and bootstrap again, so that A has the only copy of the
 // data. To bring the three together, the operator runs RecoverCluster on each. Such a recovery
@@ -21,8 +21,8 @@ import (
 // servers that have lost their disks, and from those of another cluster. Here a server has no data
 // if it has neither a command nor a snapshot. A recovery gives even such a server a
 // snapshot, which does not count as data. The guard stores that snapshot's last entry
-// (historyRecord.noDataSnapshot), because its content means nothing to the library. What the guard
-// refuses follows from three rules.
+// (historyRecord.noCommandsSnapshot), because its content means nothing to the library. What the
+// guard refuses follows from three rules.
 //
 // R48: A recovery overwrites no other cluster.
 //
@@ -63,8 +63,8 @@ import (
 // themselves. But one that has seen no leader since its start, or was recovered at about the same
 // time, votes for the recovered server at once.
 
-// isRecoveredBetween reports whether a recovery lies between an entry and a later term. Nothing else raises
-// the term by as much as recoveryTermJump.
+// isRecoveredBetween reports whether a recovery lies between an entry and a later term. Nothing
+// else raises the term by as much as recoveryTermJump.
 //
 // No field announces a recovery, because the question is whether one has run since a given entry.
 // Entries and snapshots store only a term, and the term is also what every transport carries and
@@ -91,18 +91,18 @@ func (g *recoveryGuard) hasNoCommands() bool {
 	return !g.log.hasCommands && g.historyGuard.persistent.hasNoCommandsAt(g.log.snapshotEnd)
 }
 
-// noteNoDataFlag records that the leader has no data, if its request says so.
-func (g *historyGuard) noteNoDataFlag(req *AppendEntriesRequest) {
+// noteNoCommandsFlag records that the leader has no data, if its request says so.
+func (g *historyGuard) noteNoCommandsFlag(req *AppendEntriesRequest) {
 	if req.Capabilities&IsBlank != 0 {
-		g.noDataLeaderTerm = req.Term
+		g.noCommandsLeaderTerm = req.Term
 	}
 }
 
 // noteLeadersSnapshot records that the snapshot that ends at id has no data, if it comes from a
 // leader without data and ends before that leader's term. A later snapshot may have commands.
 func (g *historyGuard) noteLeadersSnapshot(id entryID) {
-	if m := g.persistent; g.noDataLeaderTerm == g.hardState.term && id.term < g.noDataLeaderTerm {
-		m.noDataSnapshot = id
+	if m := g.persistent; g.noCommandsLeaderTerm == g.hardState.term && id.term < g.noCommandsLeaderTerm {
+		m.noCommandsSnapshot = id
 		g.setPersistent(m)
 	}
 }
@@ -116,7 +116,7 @@ var (
 	errLeaderWithoutClusterID = errors.New("a recovery has run, so this server follows a leader that it has not voted for " +
 		"only once that leader names its cluster ID: retry later")
 
-	errSenderHasNoData = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
+	errSenderHasNoCommands = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
 		". To go on with that data, stop the clients, and start the servers without data on new directories")
 )
 
@@ -152,11 +152,11 @@ func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
 	return g.historyGuard.snapshotMayBeUncommitted && isRecoveredBetween(g.log.snapshotEnd, term)
 }
 
-// refusesSenderWithoutData reports whether this server refuses a sender of the given term that has
-// no data. It does if it has a command, or a snapshot that may come from the recovery of a server
-// with data. Other snapshots are also taken in clusters without commands, whose members must go on
-// following each other.
-func (g *recoveryGuard) refusesSenderWithoutData(term uint64) bool {
+// refusesSenderWithoutCommands reports whether this server refuses a sender of the given term that
+// has no data. It does if it has a command, or a snapshot that may come from the recovery of a
+// server with data. Other snapshots are also taken in clusters without commands, whose members must
+// go on following each other.
+func (g *recoveryGuard) refusesSenderWithoutCommands(term uint64) bool {
 	return g.isAcrossRecovery(term) && !g.hasNoCommands() && (g.log.hasCommands || g.historyGuard.snapshotMayBeUncommitted)
 }
 
@@ -167,8 +167,8 @@ func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) erro
 	switch {
 	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.backsSurvivor(candidate):
 		return errOtherCluster(g.env.localAddr, own, candidate.from.id, theirs)
-	case candidate.hasNoCommands && g.refusesSenderWithoutData(candidate.term) && candidate.last.atLeast(g.log.last):
-		return g.noDataRefusal(theirs)
+	case candidate.hasNoCommands && g.refusesSenderWithoutCommands(candidate.term) && candidate.last.atLeast(g.log.last):
+		return g.noCommandsRefusal(theirs)
 	default:
 		return nil
 	}
@@ -184,8 +184,8 @@ func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHa
 	theirs, _ := clusterIDIn(req)
 	hasVote := term == g.hardState.term && g.hardState.vote.is(g.env.senderOf(req))
 	switch {
-	case leaderHasNoCommands && g.refusesSenderWithoutData(term):
-		return g.noDataRefusal(theirs.ID())
+	case leaderHasNoCommands && g.refusesSenderWithoutCommands(term):
+		return g.noCommandsRefusal(theirs.ID())
 	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
 		return errLeaderWithoutClusterID
 	default:
@@ -193,23 +193,23 @@ func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHa
 	}
 }
 
-// noDataRefusal returns the error for a sender without data, whose cluster ID is theirs. Unless the
-// IDs suggest two clusters, the sender may be a member that has missed every command.
-func (g *recoveryGuard) noDataRefusal(theirs clusterid.ID) error {
+// noCommandsRefusal returns the error for a sender without data, whose cluster ID is theirs. Unless
+// the IDs suggest two clusters, the sender may be a member that has missed every command.
+func (g *recoveryGuard) noCommandsRefusal(theirs clusterid.ID) error {
 	if own := g.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
-		return errSenderHasNoData
+		return errSenderHasNoCommands
 	}
-	return fmt.Errorf("the sender probably %s: %w", otherCluster, errSenderHasNoData)
+	return fmt.Errorf("the sender probably %s: %w", otherCluster, errSenderHasNoCommands)
 }
 
-// announcesNoData reports whether this server's requests say that it has no data (rule 3).
-func (g *recoveryGuard) announcesNoData() bool {
+// announcesNoCommands reports whether this server's requests say that it has no data (rule 3).
+func (g *recoveryGuard) announcesNoCommands() bool {
 	return g.hardState.term >= recoveryTermJump && g.hasNoCommands()
 }
 
-// noDataFlag returns the flag by which a leader's requests say that it has no data, or 0.
-func (g *recoveryGuard) noDataFlag() Capabilities {
-	if g.announcesNoData() {
+// noCommandsFlag returns the flag by which a leader's requests say that it has no data, or 0.
+func (g *recoveryGuard) noCommandsFlag() Capabilities {
+	if g.announcesNoCommands() {
 		return IsBlank
 	}
 	return 0

@@ -6,6 +6,8 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
+// This file tests the guards for recoveries.
+
 // Server a, of the members a and b, has no command and a final cluster ID. Its log ends at
 // 5@2. The sender is b, with the same log, and in a term after a recovery.
 func TestRecoveryGuardRules(t *testing.T) {
@@ -22,7 +24,7 @@ func TestRecoveryGuardRules(t *testing.T) {
 		return phrases{
 			"a command":               func() { log.hasCommands = true },
 			"a snapshot":              func() { log.snapshotEnd = log.last },
-			"it is blank":             func() { g.historyGuard.persistent.noDataSnapshot = log.snapshotEnd },
+			"it is blank":             func() { g.historyGuard.persistent.noCommandsSnapshot = log.snapshotEnd },
 			"it is unconfirmed":       func() { g.historyGuard.snapshotMayBeUncommitted = true },
 			"the ID is provisional":   func() { g.cluster.record.Tag = tags["our"].Provisional() },
 			"an entry since":          func() { log.last = entryID{6, sender.term} },
@@ -42,7 +44,7 @@ func TestRecoveryGuardRules(t *testing.T) {
 			},
 			"backs":           func() bool { return g.backsSurvivor(sender) },
 			"blank":           g.hasNoCommands,
-			"announces blank": g.announcesNoData,
+			"announces blank": g.announcesNoCommands,
 		}
 	}, []rule{
 		{"a snapshot is data, unless a recovery has made it of a blank server",

@@ -758,9 +758,9 @@ type lossProbe struct {
 }
 
 const (
-	// linkTestLength is so long that a link which loses a fifth of its packets passes one test in
+	// lossProbeLength is so long that a link which loses a fifth of its packets passes one test in
 	// 5,000.
-	linkTestLength = 20
+	lossProbeLength = 20
 
 	// foreignTestPause spaces the probes to a server of hashicorp/raft, which logs each of them.
 	foreignTestPause = time.Minute
@@ -806,16 +806,16 @@ func (ts *lossProbes) hear(t *lossProbe, e askedEvent) bool {
 		t.fastest = min(t.fastest, took)
 	}
 	t.answers, t.sentAt = t.answers+1, ts.now
-	if t.answers == linkTestLength { // a distant result must hold until the other followers have theirs
-		t.pause = max(t.pause, 3*linkTestLength*t.fastest)
+	if t.answers == lossProbeLength { // a distant result must hold until the other followers have theirs
+		t.pause = max(t.pause, 3*lossProbeLength*t.fastest)
 	}
-	return t.answers < linkTestLength
+	return t.answers < lossProbeLength
 }
 
 // passed returns the number of links that have passed their latest test.
 func (ts *lossProbes) passed() (count int) {
 	for _, t := range ts.tests {
-		if t.answers == linkTestLength {
+		if t.answers == lossProbeLength {
 			count++
 		}
 	}

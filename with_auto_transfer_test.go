@@ -11,6 +11,51 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
+// This file tests when a leader transfers its leadership unasked.
+
+// losePackets is an episode of the simulator. The leader's links delay a third of all messages, as
+// TCP does with a lost packet, and few of its entries arrive.
+func (s *sim) losePackets() {
+	voters := s.voters()
+	lossy := voters[0]
+	for _, sv := range s.servers {
+		s.slowDown(sv)
+	}
+	delay, ordered, refuses := s.delay, s.ordered, s.refuses
+	defer func() { s.delay, s.ordered, s.refuses = delay, ordered, refuses }()
+	s.ordered = func(ServerID, ServerID) bool { return false }
+	s.delay = func(from, to ServerID) time.Duration {
+		if (from == lossy.id || to == lossy.id) && s.rng.IntN(4) == 0 {
+			return delay(from, to) + 200*time.Millisecond
+		}
+		return delay(from, to)
+	}
+	s.refuses = func(to ServerID, cmd any) bool {
+		m, ok := cmd.(*AppendEntriesRequest)
+		return ok && len(m.Entries) > 0 && ServerID(m.ID) == lossy.id && s.rng.IntN(16) > 0 || refuses(to, cmd)
+	}
+	skipsCatchUp := func() bool {
+		if !s.up(lossy) || lossy.node.raft.leadership == nil {
+			return false
+		}
+		l := lossy.node.raft.leadership
+		return l.transfer.stage == asked && l.members.peer(l.transfer.target.ID).progress.Match < l.node.log.last.index
+	}
+	for range 24 {
+		if sv := s.anyLeader(); s.up(sv) {
+			s.read(sv)
+			s.write(sv, func(error) {})
+		}
+		if s.runUntil(250*time.Millisecond, skipsCatchUp) {
+			s.count("handover without a catch-up")
+			if s.rng.IntN(3) == 0 {
+				s.crashBriefly(voters)
+			}
+			s.runFor(250 * time.Millisecond)
+		}
+	}
+}
+
 func TestOvertakesTellLossFromAQueue(t *testing.T) {
 	for _, tt := range []struct {
 		about, answers         string // the numbers of the answered heartbeats; a slow one has a tilde
@@ -36,7 +81,7 @@ func TestOvertakesTellLossFromAQueue(t *testing.T) {
 	}
 }
 
-func TestLinkTests(t *testing.T) {
+func TestLossProbes(t *testing.T) {
 	const trip = 10 * time.Millisecond
 	ours := askedEvent{resp: &RequestPreVoteResponse{NotLeading: true}}
 	for _, tt := range []struct {
@@ -48,10 +93,10 @@ func TestLinkTests(t *testing.T) {
 		probes, passed int
 		isRepeatedSoon bool
 	}{
-		{"a clean link", 1, trip, ours, linkTestLength, 1, true},
-		{"a slow dial", 1, 50 * trip, ours, linkTestLength, 1, true},
+		{"a clean link", 1, trip, ours, lossProbeLength, 1, true},
+		{"a slow dial", 1, 50 * trip, ours, lossProbeLength, 1, true},
 		{"a lost packet", 7, 21 * trip, ours, 7, 0, true},
-		{"a lost packet at the end", linkTestLength, 21 * trip, ours, linkTestLength, 0, true},
+		{"a lost packet at the end", lossProbeLength, 21 * trip, ours, lossProbeLength, 0, true},
 		{"a server that is down", 1, trip, askedEvent{err: errUnreachable}, 1, 0, true},
 		{"hashicorp/raft", 1, trip, askedEvent{resp: new(RequestPreVoteResponse)}, 1, 0, false},
 		{"hashicorp/raft before v1.7", 1, trip, askedEvent{err: errHangsUpOnPreVote}, 1, 0, false},

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
+// This file tests fast failover.
+
 // After the leader's process dies, the followers elect a new leader without waiting for a timeout
 // (R21). They rarely need a second attempt, although all notice the death at about the same time
 // and some lack the last entries.

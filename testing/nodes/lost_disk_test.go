@@ -176,7 +176,7 @@ func TestRecoveredCandidateLeavesTheLeadToALaterWrite(t *testing.T) {
 	})
 }
 
-func TestVoterThatRestartsDuringItsRefillCountsAsEmpty(t *testing.T) {
+func TestVoterThatRestartsIsStillRefilling(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		refilled, behind := followers[0], followers[1]
