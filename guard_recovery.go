@@ -340,7 +340,8 @@ func (s *shared) mayBeOfOtherSurvivor(message any, own, term uint64, isAlone boo
 func (n *node) isOfFormerCluster(cmd any, term uint64) bool {
 	own := n.currentClusterID()
 	theirs, _ := clusterIDIn(cmd)
-	isBeingTakenBack := own.Bound() == 0 && own.ID() != 0 && n.leadership == nil && n.leader != serverRef{}
+	hasAnothersTerm := n.leadership == nil && (n.leader != serverRef{} || !n.recoveryGuard.endsAtRecovery())
+	isBeingTakenBack := own.Bound() == 0 && own.ID() != 0 && hasAnothersTerm
 	isFromBeforeRecovery := term > 0 && n.historyGuard.isRecoveredSince(entryID{term: term})
 	return isBeingTakenBack && theirs.Bound() != 0 && isFromBeforeRecovery
 }
@@ -405,10 +406,14 @@ func (g *recoveryGuard) nextTerm() uint64 {
 	}
 }
 
+// endsAtRecovery reports whether this server's log may end at the snapshot of its own recovery.
+func (g *recoveryGuard) endsAtRecovery() bool {
+	return g.log.last == g.log.snapshotEnd && g.configs.latest().isFromBootstrapOrRecovery()
+}
+
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
 // from one that was, and not from an election. The upper limit is that of areDrawnApart.
 func (g *recoveryGuard) hasTermOfOthersRecovery() bool {
-	isRecovered := g.log.last == g.log.snapshotEnd && g.configs.latest().isFromBootstrapOrRecovery()
-	return !isRecovered && g.hardState.vote == serverRef{} && g.historyGuard.isRecoveredSince(g.log.last) &&
+	return !g.endsAtRecovery() && g.hardState.vote == serverRef{} && g.historyGuard.isRecoveredSince(g.log.last) &&
 		g.hardState.term-g.log.last.term < recoveryTermJump+recoverySpread*3/2
 }

@@ -17,7 +17,7 @@ func TestReasonToRefuseMove(t *testing.T) {
 	}
 	l := s.node("n1").raft.leadership
 	own, listed := l.node.currentClusterID().ID(), addrOf("n3")
-	l.recordedMoves = map[ServerID]*moveCheck{"n3": {address: listed, listedAt: "before its move"}}
+	l.formerAddresses[serverRef{"n3", "before its move"}] = true
 	for _, tt := range []struct {
 		suffrage ServerSuffrage
 		address  ServerAddress

@@ -159,6 +159,27 @@ func TestNodeMovesToAListedAddress(t *testing.T) {
 	}
 }
 
+// A voter is down while another takes its address, and leaves that again.
+func TestVoterReturnsToAnAddressThatWasTaken(t *testing.T) {
+	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		holder, taker := followers[0], followers[1]
+		c.converge()
+		holder.stop()
+		for _, addr := range []raft.ServerAddress{holder.addr, "fresh"} {
+			taker.stop()
+			taker.addr = addr
+			taker.start()
+			time.Sleep(10 * time.Second)
+		}
+		c.must(lead.LeadershipTransfer())
+		holder.start()
+		if time.Sleep(time.Minute); !lead.votesAt(holder) || !lead.votesAt(taker) {
+			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
+		}
+	})
+}
+
 // The old addresses are silent, so each check takes its whole timeout.
 func TestManyNonvotersMoveAtOnce(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {

@@ -155,6 +155,8 @@ func TestRecoveredClusterAddsARunningFormerMember(t *testing.T) {
 			c.leaderOf(former...)
 			for _, n := range former {
 				c.must(survivor.AddNonvoter(n.id, n.addr, 0, 0))
+				c.wait("the new term", func() bool { return n.CurrentTerm() == survivor.CurrentTerm() })
+				n.restart()
 				time.Sleep(time.Minute) // The rest of the former cluster goes on.
 			}
 			c.expect("a", "b")
