@@ -101,6 +101,8 @@ func loggedPairs(node ast.Node, info *types.Info) (pairs []ast.Expr, reserved []
 		}
 		if selector, ok := node.Fun.(*ast.SelectorExpr); ok {
 			switch receiver := types.TypeString(info.TypeOf(selector.X), nil); {
+			case strings.HasPrefix(strings.TrimPrefix(receiver, "*"), "testing."):
+				return nil, nil // A test helper reports a failure.
 			case receiver == "*log/slog.Logger":
 				reserved = []string{slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey}
 			case strings.Contains(receiver, "internal/logging."):
