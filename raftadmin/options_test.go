@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -63,6 +64,9 @@ func TestVariables(t *testing.T) {
 	servers := strings.NewReplacer("@tls", addresses[0], "@plain", addresses[1], "@http", plain.URL, "@secure", secure.URL,
 		"@SECURE", strings.ToUpper(secure.URL), "@demanding", demanding.URL, "@mismatch", strings.Replace(plain.URL, "http", "https", 1))
 
+	dir, err := filepath.EvalSymlinks(f.dir)
+	must(t, err)
+	nonePath := filepath.Join(dir, "none.pem")
 	const cluster, web, missing = "ops.pem,ca.pem", "ops.pem,web.pem", "none.pem,ca.pem"
 	for _, tt := range []struct {
 		tls, token, args string
@@ -83,13 +87,13 @@ func TestVariables(t *testing.T) {
 		{missing, "none", "status -token-file token @http", 0, ""},
 		{"", "token", "status -token-file= @http", 2, "403"},
 		{cluster, "", "backup -tls= file @tls", 2, "only for clients with the secret or a certificate"},
-		{cluster, "", "status -tls none.pem,ca.pem @tls", 2, "status: open " + f.path("none")},
+		{cluster, "", "status -tls none.pem,ca.pem @tls", 2, "status: open " + nonePath},
 		{"", "token", "status -token-file token @plain", 2, "-token-file is for URLs"},
 
-		{missing, "", "status @tls", 2, "RAFTCTL_TLS: open " + f.path("none")},
-		{missing, "token", "status @http @secure", 2, "RAFTCTL_TLS: open " + f.path("none")},
-		{missing, "", "drain n1 @tls", 2, "RAFTCTL_TLS: open " + f.path("none")},
-		{missing, "", "recover -yes -newest n3", 2, "RAFTCTL_TLS: open " + f.path("none")},
+		{missing, "", "status @tls", 2, "RAFTCTL_TLS: open " + nonePath},
+		{missing, "token", "status @http @secure", 2, "RAFTCTL_TLS: open " + nonePath},
+		{missing, "", "drain n1 @tls", 2, "RAFTCTL_TLS: open " + nonePath},
+		{missing, "", "recover -yes -newest n3", 2, "RAFTCTL_TLS: open " + nonePath},
 		{cluster, "", "recover -yes -newest n3", 2, "come from RAFTCTL_TLS"},
 		{"ops.pem", "", "status @tls", 2, "RAFTCTL_TLS takes the file of a secret, or two files"},
 		{"expired.pem,ca.pem", "", "status @tls", 2, "RAFTCTL_TLS: the certificate in expired.pem expired"},
