@@ -14,9 +14,8 @@ import (
 // itself be too old.
 
 const (
-	// oldestPeer is the oldest release that this one can be mixed with. It is not the previous one,
-	// because nobody should have to pass through release 19.
-	oldestPeer = 18
+	// oldestPeer is the oldest release that this one can be mixed with.
+	oldestPeer = 20
 
 	// unknownRequestText is in the error of a server of this library that does not know the request
 	// for its status. hashicorp/raft hangs up instead.
