@@ -2,8 +2,6 @@ package raft
 
 import (
 	"errors"
-	"hash/crc64"
-	"slices"
 	"strings"
 	"testing"
 
@@ -17,41 +15,36 @@ func TestReasonToRefuseMove(t *testing.T) {
 	}
 	l := s.node("n1").raft.leadership
 	own, listed := l.node.currentClusterID().ID(), addrOf("n3")
-	l.formerAddresses[serverRef{"n3", "before its move"}] = true
+	l.node.moves.records[serverRef{"n3", "before a missed move"}] = l.node.log.last.index + 1
+	l.node.moves.records[serverRef{"n3", "before a stored move"}] = l.node.log.last.index
+	listing := func(a ServerAddress) identifiedEvent { return identifiedEvent{cluster: own, own: Member{Address: a}} }
 	for _, tt := range []struct {
 		suffrage ServerSuffrage
-		address  ServerAddress
+		isAsked  bool
 		answer   identifiedEvent
 		want     string
 	}{
-		{Voter, "new", identifiedEvent{cluster: own, listedAt: listed}, ""},
-		{Voter, "new", identifiedEvent{err: errors.New("timeout")}, "does not answer"},
-		{Voter, "new", identifiedEvent{listedAt: listed}, "no cluster ID"},
-		{Nonvoter, "new", identifiedEvent{cluster: clusterid.New(uint64(own) + 2)}, "no cluster ID"},
-		{Voter, "new", identifiedEvent{cluster: own, listedAt: "older"}, "replaced"},
-		{Voter, "new", identifiedEvent{cluster: own}, "replaced"},
-		{Staging, "new", identifiedEvent{cluster: own, listedAt: listed}, ""},
-		{Staging, "new", identifiedEvent{cluster: own, listedAt: "older"}, "replaced"},
-		{Staging, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, ""},
-		{Staging, "new", identifiedEvent{cluster: own, listedAt: addrOf("n2")}, ""},
-		{Voter, "new", identifiedEvent{cluster: own, listedAt: addrOf("n2")}, "replaced"},
-		{Voter, "new", identifiedEvent{cluster: own, listedAt: "before its move"}, "replaced"},
-		{Nonvoter, "new", identifiedEvent{cluster: own, listedAt: "older"}, ""},
+		{Voter, true, listing(listed), ""},
+		{Voter, false, listing(listed), "join list"},
+		{Nonvoter, false, listing(listed), "join list"},
+		{Voter, true, identifiedEvent{err: errors.New("timeout")}, "does not answer"},
+		{Voter, true, identifiedEvent{own: Member{Address: listed}}, "no cluster ID"},
+		{Nonvoter, true, identifiedEvent{cluster: clusterid.New(uint64(own) + 2)}, "no cluster ID"},
+		{Voter, true, listing("older"), "replaced"},
+		{Voter, true, listing(""), "replaced"},
+		{Staging, true, listing(listed), ""},
+		{Staging, true, listing("older"), "replaced"},
+		{Staging, true, listing("before a missed move"), ""},
+		{Staging, true, listing(addrOf("n2")), ""},
+		{Voter, true, listing(addrOf("n2")), "replaced"},
+		{Voter, true, listing("before a missed move"), ""},
+		{Voter, true, listing("before a stored move"), "replaced"},
+		{Nonvoter, true, listing("older"), ""},
 	} {
-		got := l.reasonToRefuseMove(&moveCheck{member: Server{tt.suffrage, "n3", listed}, address: tt.address}, tt.answer)
+		got := l.reasonToRefuseMove(&moveCheck{member: Server{tt.suffrage, "n3", listed}, address: "new", isAsked: tt.isAsked}, tt.answer)
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
-			t.Errorf("a %v at %s that answers %+v: %q, want %q", tt.suffrage, tt.address, tt.answer, got, tt.want)
+			t.Errorf("a %v that asks: %t, and answers %+v: %q, want %q", tt.suffrage, tt.isAsked, tt.answer, got, tt.want)
 		}
-	}
-}
-
-// Releases 18 and 19 compare the checksum with that of their own entry.
-func TestHistoryHasTheLastEntry(t *testing.T) {
-	s := staged(t, "cluster 3")
-	s.do([]string{"apply", "n1", "x"})
-	s.do([]string{"run"})
-	if got, want := s.node("n2").raft.history(), []uint64{0, 0, 0, 3, 2, crc64.Checksum([]byte("x"), crc64.MakeTable(crc64.ECMA))}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

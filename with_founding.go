@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 	"github.com/hashicorp/raft/internal/logging"
 	"github.com/hashicorp/raft/internal/phrase"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // This file implements JoinCluster: servers that know only a common list of addresses found a
@@ -54,8 +55,9 @@ type foundingState struct {
 
 // JoinCluster prepares a server's stores, before [NewRaft], so that the listed servers form a
 // cluster automatically. servers must be the same on all of them, and must include the address of
-// trans, unless conf has JoinAsNonvoter. Call JoinCluster at every start; it does nothing if the
-// server has a log.
+// trans, unless conf has JoinAsNonvoter. Call JoinCluster at every start, and pass the same conf
+// to NewRaft. A server that has a log needs the list only if its address has changed: it then asks
+// the listed servers to record the new one. So never give a copy of a server the list of the original.
 //
 // NewRaft does not wait for the cluster. As soon as all servers have been up at the same time, they
 // form a cluster. The leader admits a server that is added later or has lost its disk, and makes it
@@ -90,6 +92,9 @@ func JoinCluster(conf *Config, logs LogStore, stable StableStore, snaps Snapshot
 	if !slices.Contains(servers, trans.LocalAddr()) {
 		return fmt.Errorf("the list of servers, %q, lacks this server's address, %s: "+
 			"all servers need the same list, with the addresses at which they reach each other", servers, trans.LocalAddr())
+	}
+	if !conf.isJoinListStored {
+		conf.joinList = new(slices.Clone(servers))
 	}
 	stable, err := keysOf(stable).TranslateNotFound()
 	if err != nil {
@@ -129,6 +134,10 @@ func JoinCluster(conf *Config, logs LogStore, stable StableStore, snaps Snapshot
 		return nil
 	}
 	return saveAdmission(stable, &next)
+}
+
+func init() {
+	private.MarkJoinListAsStored = func(conf any) { conf.(*Config).isJoinListStored = true }
 }
 
 // checkTermIsStored fails for a server that has snapshots or entries but no term. It has lost its

@@ -30,5 +30,8 @@ func ReadClaim(text string) (Claim, bool) {
 	return Claim{}, false
 }
 
+// NotAsked is the reason to refuse a claim whose server has not asked the cluster for its move.
+const NotAsked = "it has not asked for that address through a join list, so it may be a copy"
+
 // MovesGuide is the part of the manual for a member that is not at its listed address.
 const MovesGuide = "docs/guides/members.md#a-move-is-refused"

@@ -47,6 +47,10 @@ var (
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
+	// MarkJoinListAsStored notes in a *raft.Config that JoinCluster will get a list from the disk, so
+	// that the node does not ask to be moved.
+	MarkJoinListAsStored func(conf any)
+
 	// CopyTLS copies a *raft.TransportTLS. While a transport uses the copy, SetSecret takes the
 	// original for in use too.
 	CopyTLS func(settings any) any
