@@ -222,7 +222,7 @@ func TestVote(t *testing.T) {
 		{"leader alive, newer log", leader("b"), "a 6 99@5", led, led},
 		{"leader alive, older term", leader("b"), "a 4 8@4", "stale term", "stale term"},
 		{"the leader asks itself", leader("a"), "a 6 8@4", adopted, granted},
-		{"the leader asks from another address", leader("a"), "a@addr-z 6 8@4", adopted, granted},
+		{"a copy of the leader", leader("a"), "a@addr-z 6 8@4", led, led},
 		{"a machine that the leader has replaced", leader("a"), "a@addr-z 6 7@4", led, led},
 		{"leader known by address asks", leader("@addr-a"), "a 6 8@4", adopted, granted},
 		{"another behind the leader's address", leader("b@addr-a"), "a 6 8@4", led, led},

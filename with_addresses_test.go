@@ -39,6 +39,7 @@ func TestReasonToRefuseMove(t *testing.T) {
 		{Voter, true, listing(addrOf("n2")), "replaced"},
 		{Voter, true, listing("before a missed move"), ""},
 		{Voter, true, listing("before a stored move"), "replaced"},
+		{Staging, true, listing("before a stored move"), ""},
 		{Nonvoter, true, listing("older"), ""},
 	} {
 		got := l.reasonToRefuseMove(&moveCheck{member: Server{tt.suffrage, "n3", listed}, address: "new", isAsked: tt.isAsked}, tt.answer)

@@ -67,6 +67,10 @@ type node struct {
 
 	up    bool
 	isOld bool // the server behaves like a version without cluster IDs
+
+	// listed returns the servers on the join list. If it is nil, a server has no list at its first
+	// address, and lists the whole cluster at any other.
+	listed func() []*node
 }
 
 // bubble runs a test on a bootstrapped cluster in virtual time, and then shuts all nodes down.
@@ -146,6 +150,9 @@ func (n *node) tryStart() (err error) {
 	old := n.fsm
 	if old != nil {
 		synctest.Wait() // messages sent to the previous process must not reach the new one
+	}
+	if n.listed != nil || n.addr != "addr-"+raft.ServerAddress(n.id) {
+		n.setJoinList()
 	}
 	n.fsm = &journal{id: n.id, history: n.c.history}
 	if old != nil {

@@ -31,6 +31,26 @@ func move(nodes ...*node) {
 	}
 }
 
+// setJoinList gives the server a join list for its next start. Its stores are left alone, so that an
+// empty server waits for no admission.
+func (n *node) setJoinList() {
+	n.c.t.Helper()
+	servers, list := n.c.nodes, []raft.ServerAddress{n.addr}
+	if n.listed != nil {
+		servers = n.listed()
+	}
+	for _, s := range servers {
+		list = append(list, s.addr)
+	}
+	store := raft.NewInmemStore()
+	_, trans := raft.NewInmemTransport(n.addr)
+	if err := raft.JoinCluster(n.conf, store, store, raft.NewInmemSnapshotStore(), trans, list); err != nil {
+		n.c.t.Fatal(err)
+	}
+}
+
+func nobody() []*node { return nil }
+
 // knows reports whether a node's configuration has the current addresses of the given servers.
 func (n *node) knows(servers ...*node) bool {
 	known := 0
@@ -84,6 +104,153 @@ func TestNodeMoves(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A rollout moves the next server as soon as one has joined, so the vote must not wait for the log.
+func TestMovedVoterGetsItsVoteBeforeItHasCaughtUp(t *testing.T) {
+	for _, isSwap := range []bool{false, true} {
+		bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			c.converge()
+			a, b := followers[0], followers[1]
+			a.stop()
+			b.stop()
+			lead.apply("a")
+			if a.addr, b.addr = b.addr, a.addr; !isSwap {
+				a.addr, b.addr = "fresh", "fresher"
+			}
+			c.net.Intercept(func(m rafttest.Message) error {
+				if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && len(r.Entries) > 0 && (m.To == a.addr || m.To == b.addr) {
+					return errors.New("not now")
+				}
+				return nil
+			})
+			a.start()
+			b.start()
+			c.wait("both votes", func() bool { return lead.votesAt(a) && lead.votesAt(b) })
+		})
+	}
+}
+
+// The list names only a follower, which passes the request on.
+func TestMoveIsRelayed(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.converge()
+		followers[0].listed = func() []*node { return followers[1:] }
+		move(followers[0])
+		c.wait("the record", func() bool { return lead.votesAt(followers[0]) })
+	})
+}
+
+// Two servers swap addresses. The third has a longer log, so neither gets its vote, and it reaches neither.
+func TestSwappedServersElectALeader(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, f := c.split()
+		lead.apply("a")
+		c.converge()
+		f[0].stop()
+		f[1].stop()
+		lead.Apply([]byte("never committed"), 0)
+		c.wait("the leader to step down", func() bool { return lead.State() != raft.Leader })
+		f[0].addr, f[1].addr, f[0].listed, f[1].listed = f[1].addr, f[0].addr, nobody, nobody
+		f[0].start()
+		f[1].start()
+		c.wait("the records", func() bool { return lead.votesAt(f[0]) && lead.votesAt(f[1]) })
+		c.leader().apply("b")
+		c.expect("a", "b")
+	})
+}
+
+// A server that lacks a write starts at the address of a member that is down. A machine that has been
+// replaced runs at the address that the server has left, and must not vote in that member's place.
+func TestOldMachineAtTheAddressLeftElectsNobody(t *testing.T) {
+	for _, whose := range []string{"the displaced member", "the mover", "the third member"} {
+		t.Run(whose, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				third, f := c.split()
+				mover, displaced := f[0], f[1]
+				third.apply("a")
+				c.converge()
+				old := map[string]*node{"the displaced member": displaced, "the mover": mover, "the third member": third}[whose].copy()
+				move(displaced)
+				c.wait("the record", func() bool { return mover.votesAt(displaced) })
+				c.converge()
+				mover.stop()
+				third.apply("b")
+				displaced.stop()
+				old.addr, mover.addr = mover.addr, displaced.addr
+				old.start()
+				mover.start()
+				for range 600 {
+					if time.Sleep(100 * time.Millisecond); mover.State() == raft.Leader {
+						t.Fatal("a server that lacks a write is elected")
+					}
+				}
+			})
+		})
+	}
+}
+
+// A member restarts with a new name for an address that still works.
+func TestAddServerRecordsTheAddressThatAVoterAdvertises(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, f := c.split()
+		c.converge()
+		resolve := func(n *node) {
+			n.wire = func(trans raft.Transport) raft.Transport { return aliased{named{trans.(endpoint), n.addr + "-alias"}} }
+			n.restart()
+		}
+		copied := f[1].copy()
+		copied.start()
+		for _, n := range c.nodes[:3] {
+			resolve(n)
+		}
+		lead = c.leader()
+		if err := lead.AddServer(t.Context(), copied.id, copied.addr); !errors.Is(err, raft.ErrNoEffect) {
+			t.Errorf("AddServer of a copy returns %v", err)
+		}
+		for _, n := range c.nodes[:3] {
+			err := lead.AddServer(t.Context(), n.id, n.addr+"-alias")
+			if members := lead.GetConfiguration().Configuration(); err != nil || !slices.Contains(members.Servers, raft.Server{ID: n.id, Address: n.addr + "-alias"}) {
+				t.Fatalf("AddServer returns %v, and the members are %v", err, members)
+			}
+		}
+		lead.apply("a")
+	})
+}
+
+// aliased is a transport in which each address has a second name, with the suffix "-alias".
+type aliased struct{ named }
+
+func unalias(a raft.ServerAddress) raft.ServerAddress {
+	return raft.ServerAddress(strings.TrimSuffix(string(a), "-alias"))
+}
+
+func (a aliased) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (a aliased) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	return a.named.AppendEntries(id, unalias(to), req, resp)
+}
+
+func (a aliased) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
+	return a.named.Forward(ctx, id, unalias(to), req, resp)
+}
+
+// A leader that advertises another address, but reaches itself at the listed one, is no copy.
+func TestLeaderWhoseListedAddressWorksMovesOthers(t *testing.T) {
+	prepare := func(n *node) {
+		n.wire = func(trans raft.Transport) raft.Transport { return aliased{named{trans.(endpoint), n.addr + "-alias"}} }
+	}
+	bubble(t, options{latency: time.Millisecond, prepare: prepare}, func(t *testing.T, c *cluster) {
+		lead, f := c.split()
+		c.converge()
+		f[0].wire = nil
+		move(f[0])
+		c.wait("the record", func() bool { return lead.votesAt(f[0]) })
+	})
 }
 
 func TestMovedNonvoterStaysOne(t *testing.T) {
@@ -142,6 +309,9 @@ func TestNodeMovesToAListedAddress(t *testing.T) {
 					b.addr = "fresh"
 				}
 				for _, n := range back {
+					if n.addr != "fresh" {
+						n.listed = nobody
+					}
 					n.start()
 				}
 				time.Sleep(10 * time.Second)
@@ -150,7 +320,7 @@ func TestNodeMovesToAListedAddress(t *testing.T) {
 				}
 				if how == "of a dead voter" { // It returns under another leader.
 					c.must(lead.LeadershipTransferToServer(a.id, a.addr))
-					b.addr = "fresh"
+					b.addr, b.listed = "fresh", nil
 					b.start()
 					c.awaitSuffrage(b, "Voter")
 				}
@@ -173,6 +343,7 @@ func TestVoterReturnsToAnAddressThatWasTaken(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		c.must(lead.LeadershipTransfer())
+		holder.listed = c.running
 		holder.start()
 		if time.Sleep(time.Minute); !lead.votesAt(holder) || !lead.votesAt(taker) {
 			t.Errorf("the members are %v", lead.GetConfiguration().Configuration())
@@ -453,6 +624,78 @@ func TestNodeDuplicateServerID(t *testing.T) {
 	})
 }
 
+// startCopies starts a copy of each server. Their join lists name only each other.
+func (c *cluster) startCopies() (copies []*node) {
+	for _, n := range slices.Clone(c.nodes) {
+		copies = append(copies, n.copy())
+	}
+	for _, n := range copies {
+		n.listed = func() []*node { return copies }
+		n.start()
+	}
+	return copies
+}
+
+func TestCopiesDeposeNoLeader(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		lead.apply("a")
+		c.converge()
+		term := lead.CurrentTerm()
+		c.startCopies()
+		if time.Sleep(time.Minute); lead.State() != raft.Leader || lead.CurrentTerm() != term {
+			t.Errorf("the leader of term %d is a %v in term %d", term, lead.State(), lead.CurrentTerm())
+		}
+	})
+}
+
+func TestCopiesReplaceNoMemberThatRestarts(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		members := append(followers, lead)
+		copies := c.startCopies()
+		lead.apply("b")
+		for _, n := range members {
+			n.stop()
+			time.Sleep(time.Minute)
+			n.start()
+			c.leaderOf(members...).apply("c")
+		}
+		if !c.leaderOf(members...).knows(members...) {
+			t.Errorf("the members are %v", lead.Status().Members)
+		}
+		if problems := fmt.Sprint(copies[0].Status().Problems); !strings.Contains(problems, "join list") {
+			t.Errorf("a copy has the problems %s", problems)
+		}
+	})
+}
+
+// A copy that has missed nothing is elected while the leader is gone. It must record no address.
+func TestElectedCopyMovesNobody(t *testing.T) {
+	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		copied := lead.copy()
+		copied.listed = nobody
+		lead.stop()
+		for _, n := range followers { // only the copy campaigns
+			n.stop()
+			n.conf.HeartbeatTimeout, n.conf.ElectionTimeout = time.Hour, time.Hour
+			n.start()
+		}
+		copied.start()
+		c.leaderOf(append(followers, copied)...).apply("b")
+		followers[0].conf.HeartbeatTimeout = time.Second
+		move(followers[0])
+		if time.Sleep(time.Minute); copied.State() != raft.Leader || copied.knows(copied) || copied.knows(followers[0]) {
+			t.Errorf("the copy is a %v, and the members are %v", copied.State(), copied.Status().Members)
+		}
+	})
+}
+
 // tcpServer is a server that uses TCP and runs in real time, not in virtual time.
 type tcpServer struct {
 	*raft.Raft
@@ -476,7 +719,14 @@ func TestMovesOverTCP(t *testing.T) {
 		s.trans = trans
 	}
 	start := func(s *tcpServer) {
-		var err error
+		var list []raft.ServerAddress
+		for _, o := range servers {
+			list = append(list, o.trans.LocalAddr())
+		}
+		err := raft.JoinCluster(s.conf, s.store, s.store, s.snaps, s.trans, list)
+		if err != nil {
+			t.Fatal(err)
+		}
 		if s.Raft, err = raft.NewRaft(s.conf, &rafttest.MockFSM{}, s.store, s.store, s.snaps, s.trans); err != nil {
 			t.Fatal(err)
 		}
