@@ -1363,7 +1363,6 @@ type ForwardResponse struct {
 	Leader        []byte                 `protobuf:"bytes,6,opt,name=leader,proto3" json:"leader,omitempty"`
 	LeaderAddress []byte                 `protobuf:"bytes,7,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
 	Empty         bool                   `protobuf:"varint,8,opt,name=empty,proto3" json:"empty,omitempty"`
-	History       []uint64               `protobuf:"varint,9,rep,packed,name=history,proto3" json:"history,omitempty"`
 	Status        []byte                 `protobuf:"bytes,10,opt,name=status,proto3" json:"status,omitempty"`
 	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1454,13 +1453,6 @@ func (x *ForwardResponse) GetEmpty() bool {
 		return x.Empty
 	}
 	return false
-}
-
-func (x *ForwardResponse) GetHistory() []uint64 {
-	if x != nil {
-		return x.History
-	}
-	return nil
 }
 
 func (x *ForwardResponse) GetStatus() []byte {
@@ -1614,7 +1606,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\bcommands\x18\x06 \x03(\fR\bcommands\x12\x16\n" +
 	"\x06server\x18\a \x01(\fR\x06server\x12\x18\n" +
 	"\aaddress\x18\b \x01(\fR\aaddress\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\xc4\x02\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xb0\x02\n" +
 	"\x0fForwardResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1624,11 +1616,11 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\fR\x06reason\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\fR\x06leader\x12%\n" +
 	"\x0eleader_address\x18\a \x01(\fR\rleaderAddress\x12\x14\n" +
-	"\x05empty\x18\b \x01(\bR\x05empty\x12\x18\n" +
-	"\ahistory\x18\t \x03(\x04R\ahistory\x12\x16\n" +
+	"\x05empty\x18\b \x01(\bR\x05empty\x12\x16\n" +
 	"\x06status\x18\n" +
 	" \x01(\fR\x06status\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster2\xe7\x06\n" +
+	"\acluster\x18f \x01(\x04R\aclusterJ\x04\b\t\x10\n" +
+	"2\xe7\x06\n" +
 	"\rRaftTransport\x12\\\n" +
 	"\x15AppendEntriesPipeline\x12\x1e.raftgrpc.AppendEntriesRequest\x1a\x1f.raftgrpc.AppendEntriesResponse(\x010\x01\x12P\n" +
 	"\rAppendEntries\x12\x1e.raftgrpc.AppendEntriesRequest\x1a\x1f.raftgrpc.AppendEntriesResponse\x12J\n" +

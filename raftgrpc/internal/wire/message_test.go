@@ -84,10 +84,10 @@ func examples() []example {
 		}),
 		newExample(ForwardResponse, &raft.ForwardResponse{
 			RPCHeader: h, Term: 1, Indexes: []uint64{0, 1 << 40}, Number: 2, Reason: []byte("reason"), Leader: id, LeaderAddress: addr, Empty: true,
-			History: []uint64{3, 4, 5}, Status: []byte("{}"),
+			Status: []byte("{}"),
 		}, &pb.ForwardResponse{
 			RpcHeader: ph, Term: 1, Indexes: []uint64{0, 1 << 40}, Number: 2, Reason: []byte("reason"), Leader: id, LeaderAddress: addr, Empty: true,
-			History: []uint64{3, 4, 5}, Status: []byte("{}"),
+			Status: []byte("{}"),
 		}),
 		newExample(RequestPiece, &Data{Bytes: []byte("data"), Remaining: 1}, &pb.AppendEntriesChunkedRequest{RemainingBytes: 1, Chunk: []byte("data")}),
 	}
