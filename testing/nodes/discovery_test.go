@@ -2,7 +2,6 @@ package nodes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"math/rand/v2"
@@ -33,21 +32,24 @@ func hasLog(trans raft.Transport, self raft.ServerID, p Peer) bool {
 }
 
 // joinList returns the list for raft.JoinCluster, or nil if the server must wait and call it again.
-// hasData says whether the server's own stores have an entry or a snapshot. A term is not enough.
-func joinList(trans raft.Transport, self raft.ServerID, hasData bool, others []Peer, initial []raft.ServerID) []raft.ServerAddress {
+// stored comes from raft.GetConfiguration, and waited is the time since the first call.
+func joinList(trans raft.Transport, self raft.ServerID, stored raft.Configuration, waited time.Duration, others []Peer, initial []raft.ServerID) []raft.ServerAddress {
 	all, present := []raft.ServerAddress{trans.LocalAddr()}, []raft.ServerAddress{trans.LocalAddr()}
-	clusterExists := hasData
+	mustAskToMove := len(stored.Servers) > 1 && slices.ContainsFunc(stored.Servers, func(s raft.Server) bool {
+		return s.ID == self && s.Address != trans.LocalAddr()
+	})
+	mayStart := len(stored.Servers) > 0 && (!mustAskToMove || waited > time.Minute)
 	for _, p := range others {
 		if !p.Retired {
 			all = append(all, p.Address)
-			clusterExists = clusterExists || hasLog(trans, self, p)
+			mayStart = mayStart || hasLog(trans, self, p)
 		}
 		if slices.Contains(initial, p.ID) {
 			present = append(present, p.Address)
 		}
 	}
 	switch {
-	case clusterExists:
+	case mayStart:
 		return all
 	case slices.Contains(initial, self) && len(present) == len(initial):
 		return present
@@ -95,12 +97,15 @@ type gossip struct {
 
 	mu      sync.Mutex
 	retired map[*node]bool
+
+	firstTries map[*node]time.Time // of the servers that wait
 }
 
 // gossipBubble runs a test on servers that have not been started, and whose first three may found.
 func gossipBubble(t *testing.T, servers int, seed uint64, test func(t *testing.T, g *gossip)) {
 	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		g := &gossip{cluster: c, rng: rand.New(rand.NewPCG(seed, 0)), initial: []raft.ServerID{"n1", "n2", "n3"}, retired: map[*node]bool{}}
+		g.firstTries = map[*node]time.Time{}
 		for range servers {
 			c.add()
 		}
@@ -126,14 +131,24 @@ func (g *gossip) setRetired(n *node, isRetired bool) {
 // tryToStart starts a server if the others that it knows suffice.
 func (g *gossip) tryToStart(n *node, known ...*node) bool {
 	trans := g.net.Join(n.addr)
-	last, errLog := n.logs.LastIndex()
-	snapshots, errList := n.snaps.List()
-	list := joinList(trans, n.id, last > 0 || len(snapshots) > 0, g.peers(known...), g.initial)
+	stored, err := raft.GetConfiguration(n.conf, nil, n.logs, n.disk, n.snaps, trans)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	if g.firstTries[n].IsZero() {
+		g.firstTries[n] = time.Now()
+	}
+	list := joinList(trans, n.id, stored, time.Since(g.firstTries[n]), g.peers(known...), g.initial)
 	if list == nil {
 		return false
 	}
-	if err := errors.Join(errLog, errList, raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, trans, list)); err != nil {
+	delete(g.firstTries, n)
+	if err := raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, trans, list); err != nil {
 		g.t.Fatal(err)
+	}
+	// Otherwise start would give a server that has moved a list of all servers.
+	n.listed = func() []*node {
+		return slices.DeleteFunc(slices.Clone(known), func(s *node) bool { return !slices.Contains(list, s.addr) })
 	}
 	n.wire = func(own raft.Transport) raft.Transport { trans = own; return own }
 	n.start()
@@ -209,6 +224,70 @@ func TestDiscoveryAtLaterStarts(t *testing.T) {
 		g.leader().apply("b")
 		g.startAll()
 		g.awaitVoters(g.nodes...)
+		g.expect("a", "b")
+	})
+}
+
+func (g *gossip) setAddress(n *node, address raft.ServerAddress) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	n.addr = address
+}
+
+// A server at a new address waits until it knows a running member, and is then moved.
+func TestDiscoveryMovesAServerThatStartsBeforeGossip(t *testing.T) {
+	gossipBubble(t, 3, 1, func(t *testing.T, g *gossip) {
+		g.startAll()
+		g.awaitVoters(g.nodes...)
+		g.leader().apply("a")
+		g.expect("a")
+		g.initial = nil
+		for i, n := range g.nodes {
+			n.stop()
+			g.setAddress(n, n.addr+"-moved")
+			if g.tryToStart(n) {
+				t.Fatalf("%s has started with nobody to ask for its move", n.id)
+			}
+			peer := g.nodes[(i+1)%3]
+			if !g.tryToStart(n, peer) {
+				t.Fatalf("%s waits, although it knows a member", n.id)
+			}
+			g.wait("the move", func() bool { return !slices.ContainsFunc(g.nodes, func(s *node) bool { return !s.votesAt(n) }) })
+		}
+		g.leader().apply("b")
+		g.expect("a", "b")
+	})
+}
+
+// Servers that have all moved find no running member. They start all the same in the end.
+func TestDiscoveryWhenAllHaveMoved(t *testing.T) {
+	gossipBubble(t, 3, 1, func(t *testing.T, g *gossip) {
+		g.startAll()
+		g.leader().apply("a")
+		g.expect("a")
+		g.initial = nil
+		for _, n := range g.nodes {
+			n.stop()
+			g.setAddress(n, n.addr+"-moved")
+		}
+		g.startAll()
+	})
+}
+
+// The only member has nobody to wait for.
+func TestDiscoveryStartsTheOnlyMemberAtANewAddress(t *testing.T) {
+	gossipBubble(t, 1, 1, func(t *testing.T, g *gossip) {
+		n := g.nodes[0]
+		g.initial = []raft.ServerID{n.id}
+		g.startAll()
+		g.leader().apply("a")
+		g.initial = nil
+		n.stop()
+		g.setAddress(n, n.addr+"-moved")
+		if !g.tryToStart(n) {
+			t.Fatal("the only member waits for gossip")
+		}
+		g.leader().apply("b")
 		g.expect("a", "b")
 	})
 }
