@@ -77,8 +77,8 @@ func Example_cluster() {
 	fsm := new(counter)
 	node, err := raftnode.Open(raftnode.Config{
 		Dir:       "data",
-		Advertise: "10.0.0.1:7000",
-		Join:      []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"},
+		Advertise: "kv1.example.com:7000",
+		Join:      []string{"kv1.example.com:7000", "kv2.example.com:7000", "kv3.example.com:7000"},
 	}, fsm)
 	if err != nil {
 		log.Fatal(err)

@@ -31,8 +31,8 @@ func _(ctx context.Context, command []byte) (any, error) {
 	fsm := new(counter)
 	node, err := raftnode.Open(raftnode.Config{
 		Dir:       "data",
-		Advertise: "10.0.0.1:7000",
-		Join:      []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"},
+		Advertise: "kv1.example.com:7000",
+		Join:      []string{"kv1.example.com:7000", "kv2.example.com:7000", "kv3.example.com:7000"},
 		Secret:    os.Getenv("RAFT_SECRET"),
 	}, fsm)
 
@@ -86,8 +86,8 @@ func _(node *raftnode.Node) {
 
 // docs/guides/groups.md
 func _(ctx context.Context, fsm raft.FSM, command []byte, secret string) (any, uint64, error) {
-	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000", Secret: secret})
-	node, err := host.Open("tenant-17", fsm, "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000")
+	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "a.example.com:7000", Secret: secret})
+	node, err := host.Open("tenant-17", fsm, "a.example.com:7000", "b.example.com:7000", "c.example.com:7000")
 	result, index, err := node.Propose(ctx, command)
 	return result, index, err
 }

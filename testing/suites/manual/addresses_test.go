@@ -9,16 +9,17 @@ import (
 	"testing"
 )
 
-// This file follows the manual through emergencies in which an address changes.
+// This file follows the manual when addresses change.
 
 const refusedMove = "members.md#a-move-is-refused"
 
-// A refused server gets its place back: by a removal and an addition while there is a leader, and by
-// a recovery while there is none. No write is lost.
+// After a change to host names, a refused server gets its place back: by a removal and an addition
+// while there is a leader, and by a recovery while there is none. No write is lost.
 func TestRefusedMove(t *testing.T) { withEitherTLS(t, testRefusedMove) }
 
 func testRefusedMove(t *testing.T, d *deployment) {
 	d.deploy()
+	d.changeToHostNames()
 
 	d.moveAstray(n3, "127.0.0.17")
 	d.awaitStatus("raftctl remove")
@@ -52,16 +53,35 @@ func testRefusedMove(t *testing.T, d *deployment) {
 	d.checkAgreement(firstServers)
 }
 
+// changeToHostNames follows the manual's change to host names. Only the first server has a name here,
+// so the same steps first list it by its IP address.
+func (d *deployment) changeToHostNames() {
+	d.t.Helper()
+	steps := procedure(d.t, "members.md#change-to-host-names")
+	expectListed := func() {
+		d.t.Helper()
+		if out := d.run("raftctl status $(addresses)"); !regexp.MustCompile(n1 + " +" + regexp.QuoteMeta(d.address(n1, "7000"))).MatchString(out) {
+			d.t.Fatalf("%s is not listed at %s:\n%s", n1, d.hosts[n1], out)
+		}
+	}
+	d.setHost(n1, "127.0.0.1")
+	d.follow(steps[1:]...)
+	expectListed()
+
+	d.hosts[n1] = firstHosts[n1]
+	d.follow(steps...)
+	expectListed()
+}
+
 // moveAstray records one new address for a stopped server, and starts it at another, on host.
 func (d *deployment) moveAstray(id, host string) {
 	d.t.Helper()
 	d.run("server=" + id)
 	must(d.t, d.systemd.stop(id+"/kv"))
 	d.setHost(id, spareHost)
-	record := blockWith(d.t, "members.md#the-old-address-still-works", "curl")
-	if d.hasSecret {
-		record = strings.Replace(record, "via=n1", "via=$(leader_last | tail -n 1)", 1)
-	}
+	// kv calls AddVoter for this request. With a secret only the leader takes it.
+	const record = `curl_with_token token $(leader_last | tail -n 1) /cluster/join --fail-with-body ` +
+		`-d "{\"id\": \"$server\", \"raft_addr\": \"$(address_of $server)\"}"`
 	d.await("a leader to record the move", func() bool {
 		_, err := d.shell(record)
 		return err == nil

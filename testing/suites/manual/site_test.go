@@ -45,8 +45,10 @@ var (
 	// choice matches the lines that a reader edits: the list of servers, and plain assignments.
 	choice     = regexp.MustCompile(`(?m)^(printf .* > servers|(\w+=[\w.@=]+ ?)+)$`)
 	ownChoices = strings.NewReplacer("n1", n1, "n2", n2, "n3", n3, "n4", n4, "n5", n5, "r1", n4,
-		"10.0.0.1", firstHosts[n1], "10.0.0.2", firstHosts[n2], "10.0.0.3", firstHosts[n3], "10.0.0.4", firstHosts[n4],
-		"10.0.0.5", firstHosts[n5], "10.0.0.6", spareHost, "10.0.0.9", "127.0.0.1", "RaftServerStaysDown", "RaftNoLeader")
+		"10.0.0.1", firstHosts[n1], "10.0.0.2", firstHosts[n2], "10.0.0.3", firstHosts[n3],
+		"kv1.example.com", firstHosts[n1], "kv2.example.com", firstHosts[n2], "kv3.example.com", firstHosts[n3],
+		"kv4.example.com", firstHosts[n4], "kv5.example.com", firstHosts[n5],
+		"10.0.0.6", spareHost, "10.0.0.9", "127.0.0.1", "RaftServerStaysDown", "RaftNoLeader")
 )
 
 // A deployment has the machines of the manual. That of the operator is "ops".
@@ -182,7 +184,7 @@ func (d *deployment) command(ctx context.Context, machine string, env []string, 
 }
 
 var (
-	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\b[nr]\d\b`)
+	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\bkv\d\.example\S*|\b[nr]\d\b`)
 
 	// dryRun matches a command that exits with 2 because it lacks -yes.
 	dryRun = regexp.MustCompile(`(?m)^raftctl restore [^-].*$`)
