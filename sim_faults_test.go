@@ -561,10 +561,6 @@ func (s *sim) planEpisode() {
 // and plays the episode.
 func (s *sim) playEpisode() {
 	s.tracef("# episode\n")
-	if s.hasSwappedAddresses() {
-		s.returnMoved()
-		s.settle()
-	}
 	members := s.viewOf(s.leader()).config.config
 	for _, sv := range s.servers {
 		if _, ok := members.find(sv.id); !ok {
@@ -579,15 +575,6 @@ func (s *sim) playEpisode() {
 	}
 	s.episode()
 	s.settle()
-}
-
-// hasSwappedAddresses reports whether a server is at an address that the leader lists for another. Two
-// members at each other's addresses stay listed so, and can't elect a leader without a third.
-func (s *sim) hasSwappedAddresses() bool {
-	return slices.ContainsFunc(s.viewOf(s.leader()).config.config.Servers, func(member Server) bool {
-		n := s.nodeAt(member.Address)
-		return n != nil && n.id != member.ID
-	})
 }
 
 // retire stops a server until an episode starts it.

@@ -52,6 +52,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testda
 //	crash n1 / start n1  n1 loses all state that is not on its disk / starts from its disk
 //	wipe n1              n1 crashes and loses its disk, too
 //	move n1 elsewhere    n1 crashes, and will restart at another address
+//	list n1              from its next start, n1 has a join list with the addresses of all nodes
 //	replace n1 x y       n1 crashes, and gets the log of another cluster with the same first entry
 //	deliver n1 n2 MSG    sends a handmade request; see stage.deliver
 //	pass n1 n2 MSG       delivers the waiting message with this text (option unhurried=on)
@@ -220,6 +221,8 @@ func (s *stage) do(args []string) {
 	case "move":
 		s.node(args[1]).crash()
 		s.node(args[1]).moveTo(ServerAddress(args[2]))
+	case "list":
+		s.node(args[1]).hasJoinList = true
 	case "replace":
 		s.replace(s.node(args[1]), args[2:])
 	case "lead":
