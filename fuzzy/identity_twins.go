@@ -16,9 +16,12 @@ import (
 
 // This file simulates one cluster whose members move, and are replaced by new machines with the
 // same server ID. Every discarded machine keeps its disk, and may boot again. It must never make a
-// second majority possible (R33).
+// second majority possible (R33). Some machines have a join list, and ask for their moves.
 
-const twoMajorities = "two majorities have formed"
+const (
+	twoMajorities = "two majorities have formed"
+	unaskedMove   = "a server is moved without having asked"
+)
 
 const (
 	replacedByRemoval event = "replacement after a removal"
@@ -26,6 +29,11 @@ const (
 	replacedInPlace   event = "new machine at the old one's address"
 	staged            event = "AddServer"
 	moved             event = "move"
+	movedWithoutList  event = "move without a join list"
+	moveAsked         event = "request for a move"
+	addressesSwapped  event = "swap of two addresses"
+	swapEnded         event = "end of a swap that the leader does not record"
+	twinKept          event = "discarded machine that is kept, because it has taken the seat"
 	readdressed       event = "AddVoter for a move"
 	movedBack         event = "return to the configured address"
 	bootedInPlace     event = "boot of a discarded machine at its old address"
@@ -39,6 +47,7 @@ const (
 
 var twinEvents = []event{
 	replacedByRemoval, replacedByAddress, replacedInPlace, added, staged, moved, readdressed, bootedInPlace, bootedElsewhere, twinExamined,
+	movedWithoutList, moveAsked, addressesSwapped,
 	twinsParted, transferred, bootstrapped, joined, withReplica, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite,
 }
 
@@ -56,12 +65,19 @@ type twins struct {
 
 	leaders sync.Map // from a term to the *drive of its leader
 
+	// wanted holds the addresses that may be in a configuration, because the operator has given them
+	// or a server there has asked for them. traded holds those that were part of a swap.
+	wanted, traded sync.Map
+
+	// intruders leads from an address to the discarded *drive that has last asked for its move there.
+	intruders sync.Map
+
 	// holders leads from an address to the *drive for which it was last put into a configuration.
 	holders     sync.Map
 	hasMistaken atomic.Bool // twinMistaken has happened
 
-	// earlyVoter is the last machine for which a sole voter has called AddVoter while JoinCluster
-	// still kept it empty.
+	// earlyVoter is the last machine for which AddVoter was called while JoinCluster still kept it
+	// empty.
 	earlyVoter *server
 }
 
@@ -79,12 +95,12 @@ func playTwins(h *history) {
 	w.found(w.lineage, pick(h, []int{2, 3, 3, 3, 3, 4, 5, 5}), func() version { return version{} })
 	for _, srv := range w.servers {
 		w.addresses[srv.id] = []raft.ServerAddress{srv.addr}
-		w.holders.Store(srv.addr, srv.drive)
+		w.entrust(srv.addr, srv.drive)
 	}
 	if !h.settle(replicas(w.servers)) {
 		return
 	}
-	h.takeSteps(20, w.writeAndCompare, w.replace, w.replace, w.replace, w.boot, w.boot, w.part, w.part, w.move, w.move, w.enlist,
+	h.takeSteps(20, w.writeAndCompare, w.replace, w.replace, w.replace, w.boot, w.boot, w.part, w.part, w.move, w.move, w.swap, w.enlist,
 		w.snapshot, w.snapshotAll, w.transfer, w.crash, w.restart, w.restart, w.partition, w.heal, w.heal)
 	for _, old := range w.discarded {
 		w.stop(old)
@@ -94,7 +110,9 @@ func playTwins(h *history) {
 		h.settle(replicas(w.servers))
 	}
 	w.compare()
-	w.excuseFork()
+	isDisputed := w.isDisputed()
+	w.stopAll() // a second leader would otherwise fail the history again after its excuse
+	w.excuseFork(isDisputed)
 	if h.hasFailed() {
 		for _, srv := range w.machines() {
 			h.tell("%s at %s ends with the entry %v and the members %v", srv, srv.addr, srv.lastEntry(), srv.run.Status().Members)
@@ -141,10 +159,7 @@ func (w *twins) recruitsSuccessor(c *call) bool {
 // excuseFork withdraws the failures of a history that has forked after twinMistaken. hashicorp/raft
 // also counts whoever answers at a listed address, so to both libraries that is a voter that has
 // started on an old copy of its files.
-func (w *twins) excuseFork() {
-	isDisputed := slices.ContainsFunc(w.servers, func(srv *server) bool {
-		return slices.ContainsFunc(srv.run.Status().Problems, func(p raft.Problem) bool { return p.Condition == health.Disputing.String() })
-	})
+func (w *twins) excuseFork(isDisputed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	hasForked := isDisputed || slices.ContainsFunc(w.failures, func(f failure) bool { return f.Property == twoMajorities })
@@ -154,6 +169,12 @@ func (w *twins) excuseFork() {
 		})
 		w.events[forkExcused]++
 	}
+}
+
+func (w *twins) isDisputed() bool {
+	return slices.ContainsFunc(w.servers, func(srv *server) bool {
+		return slices.ContainsFunc(srv.run.Status().Problems, func(p raft.Problem) bool { return p.Condition == health.Disputing.String() })
+	})
 }
 
 // countsWrongTwin reports whether the sender has got a vote or an acknowledgement from a voter's
@@ -174,13 +195,55 @@ func (w *twins) countsWrongTwin(c *call) bool {
 // --- The checks
 
 func (w *twins) admits(c *call) bool {
-	if req, ok := c.request.(*raft.AppendEntriesRequest); ok {
+	switch req := c.request.(type) {
+	case *raft.ForwardRequest:
+		w.noteRequest(c.from, req)
+	case *raft.AppendEntriesRequest:
 		if first, _ := w.leaders.LoadOrStore(req.Term, c.from.drive); first != c.from.drive {
 			w.fail(twoMajorities, "%s and %s both lead in term %d", first, c.from, req.Term)
 		}
 		w.noteMove(c.from, c.from)
+		w.checkAddresses(c.from, req.Entries)
 	}
 	return !w.isLeftOut(c)
+}
+
+// noteRequest notes that a server asks to be listed at its address. Without a join list it may do
+// that only after a swap.
+func (w *twins) noteRequest(from *transport, req *raft.ForwardRequest) {
+	switch {
+	case req.Kind == raft.ForwardAdmission || req.Kind == raft.ForwardNonvoterAdmission:
+		w.wanted.Store(from.addr, true)
+	case req.Kind == raft.ForwardMoved && string(req.Server) == string(from.id) && string(req.Address) == string(from.addr):
+		if _, isTraded := w.traded.Load(from.addr); from.list == nil && !isTraded {
+			w.fail(unaskedMove, "%s asks for its move without a join list", from)
+		}
+		w.count(moveAsked)
+		w.wanted.Store(from.addr, true)
+		if _, isDiscarded := w.ends.Load(from.drive); isDiscarded {
+			w.intruders.Store(from.addr, from.drive)
+		}
+	}
+}
+
+// checkAddresses checks that a leader's new configurations have only addresses that were wanted.
+func (w *twins) checkAddresses(leader *transport, entries []*raft.Log) {
+	for _, e := range entries {
+		if e.Type != raft.LogConfiguration || e.Index == 1 {
+			continue
+		}
+		for _, member := range raft.DecodeConfiguration(e.Data).Servers {
+			if _, isWanted := w.wanted.Load(member.Address); !isWanted {
+				w.fail(unaskedMove, "%s lists %s at %s in entry %d", leader, member.ID, member.Address, e.Index)
+			}
+		}
+	}
+}
+
+// entrust notes that the operator is about to list an address for a machine.
+func (w *twins) entrust(addr raft.ServerAddress, d *drive) {
+	w.wanted.Store(addr, true)
+	w.holders.Store(addr, d)
 }
 
 func (w *twins) answered(c *call) {
@@ -247,6 +310,7 @@ func (w *twins) replaceMachine(old *server) {
 	var f raft.IndexFuture
 	if w.oneIn(3) && leader != old.run && slices.Contains(voters, old.id) {
 		how, fresh.addr = replacedByAddress, w.newAddress(old.id)
+		w.wanted.Store(fresh.addr, true)
 		f = leader.AddVoter(old.id, fresh.addr, 0, electionTimeout)
 	} else {
 		fresh.addr = w.freeAddress(old)
@@ -290,13 +354,13 @@ func (w *twins) enlist() {
 		}
 		listed := addressIn(leader.GetConfiguration().Configuration(), srv.id)
 		if listed != srv.addr {
-			w.holders.Store(srv.addr, srv.drive)
+			w.entrust(srv.addr, srv.drive)
 		}
 		switch {
 		case listed == srv.addr && leader.seats(srv):
 		case listed == "" && isJoining: // the server asks to be added
 		case listed != "" && listed != srv.addr:
-			if isJoining && srv.id != readReplica && len(votersOf(leader.Raft)) == 1 {
+			if isJoining && srv.id != readReplica {
 				w.earlyVoter = srv
 			}
 			w.change(readdressed, srv, leader.seat(srv))
@@ -310,9 +374,33 @@ func (w *twins) enlist() {
 	}
 }
 
+// move restarts a member at another address. Once it has stored its own admission, its service may
+// begin or cease to call JoinCluster.
 func (w *twins) move() {
 	srv := w.victim()
-	w.startAt(moved, srv, w.freeAddress(srv))
+	if origin, _ := positionIn(&w.origins, srv.drive); srv.hasLog() && srv.lastEntry().reaches(origin) && w.oneIn(3) {
+		srv.list = pick(w.history, [][]raft.ServerAddress{nil, w.joinList(srv)})
+	}
+	e := moved
+	if srv.list == nil {
+		e = movedWithoutList
+	}
+	w.startAt(e, srv, w.freeAddress(srv))
+}
+
+// swap restarts two members at each other's addresses.
+func (w *twins) swap() {
+	a, b := w.victim(), pick(w.history, w.servers)
+	if a == b {
+		return
+	}
+	w.stop(a)
+	w.stop(b)
+	a.addr, b.addr = b.addr, a.addr
+	for _, srv := range []*server{a, b} {
+		w.traded.Store(srv.addr, true)
+		w.startAt(addressesSwapped, srv, srv.addr)
+	}
 }
 
 func (w *twins) boot() {
@@ -378,6 +466,7 @@ func (w *twins) transfer() {
 func (w *twins) gather() error {
 	for range 4 {
 		if leader, voters := w.leader(); leader != nil && w.write(leader) == nil {
+			w.endSwaps(leader)
 			if w.enlist(); len(filter(w.servers, leader.seats)) < len(w.servers) {
 				return fmt.Errorf("the voters are %v", voters)
 			}
@@ -385,14 +474,61 @@ func (w *twins) gather() error {
 			return w.disagreement(replicas(w.servers))
 		}
 	}
+	w.keepIntruders()
 	newest := withNewestLog(w.servers)
 	for _, srv := range w.servers {
 		if addr := newest.transport.addressOf(srv.id); addr != "" && addr != srv.addr {
+			w.vacate(addr)
 			w.startAt(movedBack, srv, addr)
 		}
 	}
 	w.resetEarlyVoter(newest)
 	return errors.New("no leader can commit")
+}
+
+// endSwaps gives a new address to a follower that stays at another member's listed address, where
+// AddVoter can't list it. A leader records no swap with an empty server, nor every swap of its own.
+func (w *twins) endSwaps(leader *replica) {
+	isDisplacing := func(srv *server) bool {
+		return srv.run != leader && slices.ContainsFunc(leader.Status().Members, func(m raft.Member) bool {
+			return m.Address == srv.addr && m.ID != srv.id
+		})
+	}
+	if !slices.ContainsFunc(w.servers, isDisplacing) {
+		return
+	}
+	time.Sleep(5 * electionTimeout)
+	for _, srv := range filter(w.servers, isDisplacing) {
+		w.startAt(swapEnded, srv, w.newAddress(srv.id))
+	}
+}
+
+// keepIntruders makes a member of each discarded machine that the cluster has taken for one. A
+// machine whose join list names the cluster can replace a silent member, like any copy. It may then
+// be the only one with a write, so the operator can't do without it.
+func (w *twins) keepIntruders() {
+	newest := withNewestLog(w.machines())
+	for i, srv := range w.servers {
+		addr := newest.transport.addressOf(srv.id)
+		intruder, _ := w.intruders.Load(addr)
+		k := slices.IndexFunc(w.discarded, func(old *server) bool { return old.id == srv.id && old.drive == intruder })
+		if k < 0 || srv.lastEntry().reaches(w.discarded[k].lastEntry()) {
+			continue
+		}
+		w.stop(srv)
+		w.servers[i], w.discarded[k] = w.discarded[k], srv
+		w.vacate(addr)
+		w.startAt(twinKept, w.servers[i], addr)
+	}
+}
+
+// vacate moves the member that runs at an address, if there is one, to a new address.
+func (w *twins) vacate(addr raft.ServerAddress) {
+	for _, srv := range w.servers {
+		if srv.isUp && srv.addr == addr {
+			w.startAt(moved, srv, w.newAddress(srv.id))
+		}
+	}
 }
 
 func withNewestLog(servers []*server) *server {
@@ -405,7 +541,7 @@ func withNewestLog(servers []*server) *server {
 	return newest
 }
 
-// resetEarlyVoter takes the manual's way out for a sole voter that has made an empty joiner its
+// resetEarlyVoter takes the manual's way out for a voter that is left with an empty joiner as its
 // second voter, and has then lost the lead. The joiner votes only after a leader has admitted it,
 // so it must start on an empty disk without JoinCluster. newest is the member with the newest log.
 func (w *twins) resetEarlyVoter(newest *server) {
