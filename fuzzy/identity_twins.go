@@ -487,7 +487,7 @@ func (w *twins) gather() error {
 }
 
 // endSwaps gives a new address to a follower that stays at another member's listed address, where
-// AddVoter can't list it. A leader records no swap with an empty server, nor every swap of its own.
+// AddVoter can't list it. A leader records no swap with an empty server, or with a voter that it needs.
 func (w *twins) endSwaps(leader *replica) {
 	isDisplacing := func(srv *server) bool {
 		return srv.run != leader && slices.ContainsFunc(leader.Status().Members, func(m raft.Member) bool {

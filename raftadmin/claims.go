@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/dial"
@@ -24,10 +25,18 @@ type claimAdvice struct {
 	text string
 }
 
-// refusedClaim returns the claim that a server keeps refusing, if there is one. That server is the
-// leader, or any member of release 18 or 19. s may be nil.
+// refusedClaim returns the claim that a leader keeps refusing, if there is one. s may be nil.
 func refusedClaim(s *raft.Status) (phrase.Claim, bool) {
 	return phrase.ReadClaim(ownProblem(s, health.Stranger).Error)
+}
+
+// hasNotAsked reports whether a leader refuses a claim only because its server has not asked for the
+// move.
+func (v *clusterView) hasNotAsked(c phrase.Claim) bool {
+	return slices.ContainsFunc(v.answers, func(a statusAnswer) bool {
+		refused, _ := refusedClaim(a.status)
+		return refused == c && strings.Contains(ownProblem(a.status, health.Stranger).Error, phrase.NotAsked)
+	})
 }
 
 // listedAddress returns the address that a server's configuration has for an ID, or "".
@@ -65,11 +74,29 @@ func overrules(a, b *raft.Status) bool {
 func (v *clusterView) refusedClaims() (claims []phrase.Claim) {
 	for _, a := range v.answers {
 		c, ok := refusedClaim(a.status)
+		if ok && a.status.Role != raft.RoleLeader && v.isSeenElsewhere(c) {
+			continue // only a leader renews its refusal, so this one has the address of an earlier start
+		}
 		if ok && lists(v.latestStatus, raft.ServerID(c.ID), raft.ServerAddress(c.Configured)) && !v.hasMemberAt(raft.ServerAddress(c.Other)) {
 			claims = append(claims, c)
 		}
 	}
 	return claims
+}
+
+// isSeenElsewhere reports whether a server with the ID of a claim answers at a third address, or a
+// leader refuses one there.
+func (v *clusterView) isSeenElsewhere(c phrase.Claim) bool {
+	return slices.ContainsFunc(v.answers, func(a statusAnswer) bool {
+		if a.status == nil {
+			return false
+		}
+		seen := claimOf(a.status, v.latestStatus)
+		if refused, ok := refusedClaim(a.status); ok && a.status.Role == raft.RoleLeader {
+			seen = refused
+		}
+		return seen.ID == c.ID && seen.Other != c.Other && seen.Other != c.Configured && !v.hasMemberAt(raft.ServerAddress(seen.Other))
+	})
 }
 
 // hasMemberAt reports whether a member that advertises address has answered at its configured one.
@@ -156,8 +183,15 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
 			words.Operands(c.ID), words.Operands(c.ID, c.Other), v.operand(hostcall.AddressOfLeader(*v.latestStatus)))
 	}
-	return c.Caution() + fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
-		"If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",
+	finding := fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. ", c.ID, c.Configured, c.Other)
+	if v.hasNotAsked(c) {
+		finding = fmt.Sprintf("%s is listed at %s, and the server at %s has not asked to be moved through a join list. If it is a copy, %s that machine. ",
+			c.ID, c.Configured, c.Other, stop)
+		if v.latestStatus.Group == "" { // a join list at each start would take a removed host back
+			remedy = "start it with a join list that names a running member, or " + remedy
+		}
+	}
+	return c.Caution() + finding + fmt.Sprintf("If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",
 		c.ID, c.Configured, c.Other, stop, remedy)
 }
 

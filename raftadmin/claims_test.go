@@ -36,7 +36,11 @@ func (c cluster) withOldMachine() cluster {
 
 // refusing lets n1 report that it does not take the server at other for n3.
 func (c cluster) refusing(configured, other string) cluster {
-	text := fmt.Sprintf("refused: %v but so on", phrase.Claim{ID: "n3", Configured: configured, Other: other})
+	return c.refusingBecause("so on", configured, other)
+}
+
+func (c cluster) refusingBecause(reason, configured, other string) cluster {
+	text := fmt.Sprintf("refused: %v but %s", phrase.Claim{ID: "n3", Configured: configured, Other: other}, reason)
 	return c.change(1, func(s *raft.Status) {
 		s.Problems = []raft.Problem{{Server: s.ID, Condition: health.Stranger.String(), Error: text}}
 	})
@@ -65,10 +69,13 @@ func TestJudgeClaims(t *testing.T) {
 		{"the member runs", healthy(3).withOldMachine(), []string{command}},
 		{"the member is down", down().withOldMachine(), []string{command, "does not answer: "}},
 		{"a refusal alone", down().refusing(seatAddress, otherAddress), []string{caution, command}},
+		{"a server that has not asked", down().refusingBecause(phrase.NotAsked, seatAddress, otherAddress), []string{
+			"has not asked to be moved through a join list. If it is a copy, stop that machine.", cases + "start it with a join list that names a running member, or run: raftctl remove n3"}},
 		{"a refused server with the member's configuration", down().withMover().refusing(seatAddress, otherAddress), []string{command, "has the ID of another"}},
 		{"a non-voter", down().withOldMachine().change(2, func(s *raft.Status) { s.Members[2].Voter = false }), []string{cases + "call AddNonvoter"}},
 		{"no leader", healthy(3).leaderless().withOldMachine(), []string{manual, "waits for a majority"}},
 		{"no majority", down().dead(2).leaderless().change(1, restarted).withOldMachine().refusing(seatAddress, otherAddress), []string{manual, "n2 and n3 are missing"}},
+		{"a former leader's refusal of an address that the server has left", healthy(3).leaderless().withOldMachine().refusing(seatAddress, "10.0.0.9:7000"), []string{manual}},
 		{"no majority, and no refusal yet", down().dead(2).leaderless().withOldMachine(), []string{"do not agree", "n2 and n3 are missing"}},
 		{"nothing shows which is older", healthy(3).dead(2).leaderless().change(1, restarted).change(3, restarted).withOldMachine(), []string{"do not agree"}},
 		{"a move", down().withMover(), nil},
@@ -105,11 +112,18 @@ func TestJudgeRepeatsWhyAMoverWaits(t *testing.T) {
 	}
 }
 
-// move restarts a stopped host on its own disk, at the address of its capital letter.
-func (f *virtualFleet) move(id string) string {
+// move restarts a stopped host on its own disk, at the address of its capital letter. It opens its
+// groups with a list of itself and the given hosts, or without a list if there are none.
+func (f *virtualFleet) move(id, listed string) string {
 	moved := strings.ToUpper(id)
 	f.machines.Store(moved, f.machine(id))
-	f.start(moved)
+	f.boot(moved)
+	if listed != "" {
+		listed += moved
+	}
+	for _, group := range f.machine(moved).Groups() {
+		f.open(moved, group, listed)
+	}
 	return moved
 }
 
@@ -123,7 +137,7 @@ func TestMovedHostIsReadyOnceItVotes(t *testing.T) {
 		}
 		for i, id := range running {
 			f.stop(id)
-			running[i] = f.move(id)
+			running[i] = f.move(id, running[(i+1)%3]+running[(i+2)%3])
 			host := f.machine(running[i]).Host
 			for began := time.Now(); checkHostReady(host) != nil; time.Sleep(time.Millisecond / 2) {
 				if time.Since(began) > 20*time.Second {
@@ -152,7 +166,7 @@ func TestMovedHostsSayWhyTheyWait(t *testing.T) {
 			f.found("g", "abc")
 			f.found("h", "abc")
 			f.stop("abc")
-			moved := f.move("a") + f.move("b") + f.move("c")
+			moved := f.move("a", "") + f.move("b", "") + f.move("c", "")
 			time.Sleep(time.Minute)
 			for _, f.opts.group = range []string{"g", ""} {
 				v, err := statusOf(f.client(moved), &f.opts, statusPatience)
@@ -167,6 +181,21 @@ func TestMovedHostsSayWhyTheyWait(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A host that reopens its groups is not moved. The advice says why, and gives the commands.
+func TestAdviceOnAHostThatHasNotAsked(t *testing.T) {
+	onFleet(t, func(f *virtualFleet) {
+		f.start("abc")
+		f.found("g", "abc")
+		f.stop("c")
+		f.move("c", "")
+		time.Sleep(time.Minute)
+		text := printed(f.T, f.report("a"))
+		if !hasAll(text, []string{"C:7000 has not asked to be moved through a join list", "to C:7000, run: raftctl remove "}) {
+			f.Errorf("the report is:\n%s", text)
+		}
+	})
 }
 
 // The other server may be the member, whose move n1 has missed. An operator must not take n1 for the

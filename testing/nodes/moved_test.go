@@ -162,6 +162,24 @@ func TestSwappedServersElectALeader(t *testing.T) {
 	})
 }
 
+// The leader reaches nobody after the swap, so no follower confirms its move.
+func TestSoleVoterSwapsWithItsReplica(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, f := c.split()
+		replica := f[0]
+		c.must(lead.DemoteVoter(replica.id, 0, 0))
+		lead.apply("a")
+		c.converge()
+		c.stopAll()
+		lead.addr, replica.addr, lead.listed, replica.listed = replica.addr, lead.addr, nobody, nobody
+		lead.start()
+		replica.start()
+		c.wait("the record", func() bool { return replica.votesAt(lead) && replica.knows(replica) })
+		lead.apply("b")
+		c.expect("a", "b")
+	})
+}
+
 // A server that lacks a write starts at the address of a member that is down. A machine that has been
 // replaced runs at the address that the server has left, and must not vote in that member's place.
 func TestOldMachineAtTheAddressLeftElectsNobody(t *testing.T) {
