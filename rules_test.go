@@ -171,6 +171,8 @@ func TestVote(t *testing.T) {
 	leader := func(s string) voterState { v := base; v.leader = parseCandidate(s); return v }
 	promising := leader("b")
 	promising.hasLeasePromise = true
+	justStarted := base
+	justStarted.hasJustStarted = true
 	unconfigured := base
 	unconfigured.config = Configuration{}
 
@@ -183,6 +185,8 @@ func TestVote(t *testing.T) {
 		voted   = "already voted"
 		bound   = "a leader may read by our promise"
 		outside = "node is not a voter"
+
+		unlisted = "it is not at its listed address, and we may be about to hear a leader"
 	)
 	for _, tt := range []struct {
 		name     string
@@ -224,6 +228,8 @@ func TestVote(t *testing.T) {
 		{"the leader asks itself", leader("a"), "a 6 8@4", adopted, granted},
 		{"a copy of the leader", leader("a"), "a@addr-z 6 8@4", led, led},
 		{"a machine that the leader has replaced", leader("a"), "a@addr-z 6 7@4", led, led},
+		{"a copy asks just after a start", justStarted, "a@addr-z 6 8@4", unlisted, unlisted},
+		{"a member asks just after a start", justStarted, "a 6 8@4", adopted, granted},
 		{"leader known by address asks", leader("@addr-a"), "a 6 8@4", adopted, granted},
 		{"another behind the leader's address", leader("b@addr-a"), "a 6 8@4", led, led},
 		{"transfer", leader("b"), "a 6 8@4 transfer", adopted, granted},

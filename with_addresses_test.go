@@ -51,7 +51,7 @@ func TestReasonToRefuseMove(t *testing.T) {
 
 // Only raftctl suggests commands with names in them, because it quotes those for the shell.
 func TestAdviceOnAClaimHasNoCommandToPaste(t *testing.T) {
-	advice := adviseClaim(Server{ID: "$(id)", Address: "10.0.0.1:7000"}, "10.0.0.2:7000", "$(group)")
+	advice := adviseClaim(Server{ID: "$(id)", Address: "10.0.0.1:7000"}, "10.0.0.2:7000", "$(group)", false)
 	if _, command, _ := strings.Cut(advice, "raftctl"); strings.Contains(command, "$(") {
 		t.Errorf("the advice is %q", advice)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -132,11 +133,17 @@ func TestMovedVoterGetsItsVoteBeforeItHasCaughtUp(t *testing.T) {
 	}
 }
 
-// The list names only a follower, which passes the request on.
+// The server's request reaches only a follower, which passes it on.
 func TestMoveIsRelayed(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		c.converge()
+		c.net.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.ForwardRequest); ok && r.Kind == raft.ForwardMoved && m.From != followers[1].addr && m.To == lead.addr {
+				return errors.New("dropped")
+			}
+			return nil
+		})
 		followers[0].listed = func() []*node { return followers[1:] }
 		move(followers[0])
 		c.wait("the record", func() bool { return lead.votesAt(followers[0]) })
@@ -210,6 +217,59 @@ func TestOldMachineAtTheAddressLeftElectsNobody(t *testing.T) {
 	}
 }
 
+// byID is a transport that finds servers by their IDs, as one with a ServerAddressProvider does.
+type byID struct {
+	endpoint
+	addresses *sync.Map
+}
+
+func (b byID) locate(id raft.ServerID, listed raft.ServerAddress) raft.ServerAddress {
+	if address, ok := b.addresses.Load(id); ok {
+		return address.(raft.ServerAddress)
+	}
+	return listed
+}
+
+func (byID) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (b byID) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	return b.endpoint.AppendEntries(id, b.locate(id, to), req, resp)
+}
+
+func (b byID) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
+	return b.endpoint.Forward(ctx, id, b.locate(id, to), req, resp)
+}
+
+func TestSwappedServersThatAreReachedStopAsking(t *testing.T) {
+	var addresses sync.Map
+	prepare := func(n *node) {
+		n.wire = func(trans raft.Transport) raft.Transport {
+			addresses.Store(n.id, n.addr)
+			return byID{trans.(endpoint), &addresses}
+		}
+	}
+	bubble(t, options{latency: time.Millisecond, prepare: prepare}, func(t *testing.T, c *cluster) {
+		_, f := c.split()
+		c.converge()
+		f[0].stop()
+		f[1].stop()
+		f[0].addr, f[1].addr = f[1].addr, f[0].addr
+		f[0].start()
+		f[1].start()
+		time.Sleep(10 * time.Second)
+		c.net.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.ForwardRequest); ok && r.Kind == raft.ForwardMoved {
+				t.Errorf("%s still asks", m.From)
+			}
+			return nil
+		})
+		time.Sleep(5 * time.Second)
+		c.leader().apply("a")
+	})
+}
+
 // A member restarts with a new name for an address that still works.
 func TestAddServerRecordsTheAddressThatAVoterAdvertises(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -257,15 +317,29 @@ func (a aliased) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAd
 	return a.named.Forward(ctx, id, unalias(to), req, resp)
 }
 
-// A leader that advertises another address, but reaches itself at the listed one, is no copy.
-func TestLeaderWhoseListedAddressWorksMovesOthers(t *testing.T) {
-	prepare := func(n *node) {
-		n.wire = func(trans raft.Transport) raft.Transport { return aliased{named{trans.(endpoint), n.addr + "-alias"}} }
-	}
-	bubble(t, options{latency: time.Millisecond, prepare: prepare}, func(t *testing.T, c *cluster) {
+// A leader that advertises another address, but is reached at the listed one, is no copy.
+func TestLeaderBehindNATMovesOthers(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, prepare: hideBehindNAT}, func(t *testing.T, c *cluster) {
 		lead, f := c.split()
 		c.converge()
 		f[0].wire = nil
+		move(f[0])
+		c.wait("the record", func() bool { return lead.votesAt(f[0]) })
+	})
+}
+
+// The list names only a follower that does not say who has asked, as one of release 20.
+func TestMoverAsksAllMembersOnceOneHasAnswered(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, f := c.split()
+		c.converge()
+		c.net.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.ForwardRequest); ok && r.Kind == raft.ForwardMoved && m.From == f[1].addr {
+				return errors.New("dropped")
+			}
+			return nil
+		})
+		f[0].listed = func() []*node { return f[1:] }
 		move(f[0])
 		c.wait("the record", func() bool { return lead.votesAt(f[0]) })
 	})
@@ -517,6 +591,7 @@ func TestWholeClusterMoves(t *testing.T) {
 				n.addr = n.addr[:len(n.addr)-len("-moved")]
 				n.start()
 			}
+			c.nodes[2].restart() // with a new join list
 		},
 		"a recovery": func(c *cluster, newest *node) {
 			c.stopAll()
@@ -659,8 +734,14 @@ func TestCopiesDeposeNoLeader(t *testing.T) {
 		lead := c.leader()
 		lead.apply("a")
 		c.converge()
-		term := lead.CurrentTerm()
+		term, followers := lead.CurrentTerm(), c.others(lead)
 		c.startCopies()
+		for i := range 20 { // a follower that has just started has heard no leader yet
+			followers[i%2].stop()
+			time.Sleep(3 * time.Second)
+			followers[i%2].start()
+			time.Sleep(3 * time.Second)
+		}
 		if time.Sleep(time.Minute); lead.State() != raft.Leader || lead.CurrentTerm() != term {
 			t.Errorf("the leader of term %d is a %v in term %d", term, lead.State(), lead.CurrentTerm())
 		}
@@ -699,14 +780,14 @@ func TestElectedCopyMovesNobody(t *testing.T) {
 		copied := lead.copy()
 		copied.listed = nobody
 		lead.stop()
-		for _, n := range followers { // only the copy campaigns
-			n.stop()
-			n.conf.HeartbeatTimeout, n.conf.ElectionTimeout = time.Hour, time.Hour
-			n.start()
-		}
+		c.net.Intercept(func(m rafttest.Message) error { // only the copy can win
+			if _, ok := m.Request.(*raft.RequestVoteRequest); ok && m.From != copied.addr {
+				return errors.New("dropped")
+			}
+			return nil
+		})
 		copied.start()
 		c.leaderOf(append(followers, copied)...).apply("b")
-		followers[0].conf.HeartbeatTimeout = time.Second
 		move(followers[0])
 		if time.Sleep(time.Minute); copied.State() != raft.Leader || copied.knows(copied) || copied.knows(followers[0]) {
 			t.Errorf("the copy is a %v, and the members are %v", copied.State(), copied.Status().Members)

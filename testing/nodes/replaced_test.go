@@ -458,7 +458,7 @@ func TestRefusedMoveIsRepaired(t *testing.T) {
 				if judge.awaitRefusal(mover); !tt.hasLeader {
 					lead.stop()
 				}
-				advice := fmt.Sprintf("If %[1]s was replaced, stop the old machine at %[2]s. Only if %[1]s has moved from %[3]s to %[2]s, start it with a join list that names a running member, call AddVoter", mover.id, mover.addr, configured)
+				advice := fmt.Sprintf("If %[1]s was replaced, stop the old machine at %[2]s. Only if %[1]s has moved from %[3]s to %[2]s, call AddVoter", mover.id, mover.addr, configured)
 				if lines := strings.Join(log.take(), ""); !strings.Contains(lines, advice) {
 					t.Errorf("the log lacks %q:\n%s", advice, lines)
 				}
