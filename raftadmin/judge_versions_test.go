@@ -60,6 +60,22 @@ func TestJudgeOlderState(t *testing.T) {
 	}
 }
 
+func TestJudgeStateBeforeItsActivation(t *testing.T) {
+	upgraded := func() cluster {
+		c := healthy(3).versioned(2)
+		for _, a := range c {
+			a.status.RequiredVersion, a.status.StateVersion = 1, new(uint64(1))
+		}
+		return c
+	}
+	if r := judge(upgraded(), now); r.Health != Well || !strings.Contains(r.Summary, "The state is at version 1, although all servers run version 2.") {
+		t.Errorf("after a rollout the health is %v: %s", r.Health, r.Summary)
+	}
+	if r := judge(upgraded().change(3, func(s *raft.Status) { s.Version = 1 }), now); strings.Contains(r.Summary, "The state is") {
+		t.Errorf("during a rollout: %s", r.Summary)
+	}
+}
+
 type (
 	versionedState struct{ Writes uint64 }
 	oldWrite       struct{}
@@ -86,7 +102,7 @@ func (newWrite) Apply(s *versionedState, _ *raftstate.Tx) (uint64, error) {
 // startVersioned starts three servers of a service with the versions 0 and 1, or three hosts that run
 // it as the group g.
 func startVersioned(t *testing.T, network *virtualNetwork, areHosts bool) (replicas []*raftstate.Replica[versionedState]) {
-	machine := raftstate.New[versionedState]("test", raftstate.Commands{"old": oldWrite{}}, raftstate.Commands{"new": newWrite{}, "slow": slowWrite{}})
+	machine := raftstate.New[versionedState]("test", raftstate.Commands{"old": oldWrite{}}, raftstate.Commands{"new": newWrite{}, "slow": slowWrite{}}).BeginWith(nil)
 	join, logger, allow := spell("n%c:7000", "123"), slog.New(slog.DiscardHandler), func(*http.Request) error { return nil }
 	for _, id := range spell("n%c", "123") {
 		r, err := machine.Start(logger, func(fsm raft.FSM) (*raftnode.Node, error) {
@@ -136,7 +152,9 @@ func TestRestoreOfABackupFromBeforeAVersion(t *testing.T) {
 						}
 					}
 					call(oldWrite{})
-					expect(false, "status")
+					if exit, output := network.raftctl("status", "-tls", secret, server); exit != 0 || !strings.Contains(output, "Once you will not roll that version back") {
+						t.Errorf("before the activation, the exit status is %d:\n%s", exit, output)
+					}
 					expect(false, "backup", older)
 					call(newWrite{})
 					expect(false, "backup", current)

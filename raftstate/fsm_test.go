@@ -238,7 +238,7 @@ func TestOldAndNewBinary(t *testing.T) {
 
 func TestNewCommandWaitsForAllServers(t *testing.T) {
 	runCluster(t, New[bank]("bank", Commands{"add": add{}}), 3, func(t *testing.T, c *cluster[bank]) {
-		c.machine = New[bank]("bank", Commands{"add": add{}}, Commands{"note": note{}})
+		c.machine = New[bank]("bank", Commands{"add": add{}}, Commands{"note": note{}}).BeginWith(nil)
 		for i := range 2 {
 			c.restart(i)
 			_, err := Call(c.context(), c.at(0), note{"early"})

@@ -103,7 +103,7 @@ func TestMistakesInNew(t *testing.T) {
 
 // A call with a mistake fails without effect, and without harm to the servers.
 func TestMistakesInCalls(t *testing.T) {
-	m := New[bank]("bank", Commands{"add": add{}, "plan": plan{}, "note": note{}}, Commands{"divide": divide{}})
+	m := New[bank]("bank", Commands{"add": add{}, "plan": plan{}, "note": note{}}, Commands{"divide": divide{}}).BeginWith(nil)
 	runCluster(t, m, 1, func(t *testing.T, c *cluster[bank]) {
 		ctx, r := c.context(), c.at(0)
 		errOf := func(_ any, err error) error { return err }

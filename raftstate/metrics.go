@@ -55,7 +55,11 @@ func (s service[S]) StateVersion() uint64 {
 	if s.raisingCalls.Load() > 0 {
 		return s.fsm.machine.newestVersion
 	}
-	return s.fsm.published.Load().Version
+	v := s.fsm.published.Load()
+	if first := s.fsm.machine.firstCommand(); first != nil && v.isNew() {
+		return first.version // No command will run below it.
+	}
+	return v.Version
 }
 
 func (s service[S]) Gauges() private.ServiceGauges {

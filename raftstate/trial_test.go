@@ -10,7 +10,7 @@ import (
 func TestPanicOfNewCommandKeepsTheWayBack(t *testing.T) {
 	old := New[bank]("bank", Commands{"add": add{}})
 	runCluster(t, old, 3, func(t *testing.T, c *cluster[bank]) {
-		c.machine = New[bank]("bank", Commands{"add": add{}}, Commands{"divide": divide{}})
+		c.machine = New[bank]("bank", Commands{"add": add{}}, Commands{"divide": divide{}}).BeginWith(nil)
 		for i := range 2 {
 			c.restart(i)
 			_, err := Call(c.context(), c.at(0), divide{})

@@ -15,7 +15,7 @@ func (noteVersion) Apply(s *bank, tx *Tx) (struct{}, error) {
 }
 
 func TestTxVersion(t *testing.T) {
-	m := New[bank]("bank", Commands{"version": noteVersion{}}, Commands{"add": add{}}, Commands{"fail": fail{}})
+	m := New[bank]("bank", Commands{"version": noteVersion{}}, Commands{"add": add{}}, Commands{"fail": fail{}}).BeginWith(nil)
 	runCluster(t, m, 3, func(t *testing.T, c *cluster[bank]) {
 		mustCall(c, 0, noteVersion{})
 		must(t, c.at(0).Node.RequireVersion(c.context(), 2))

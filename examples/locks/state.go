@@ -15,7 +15,7 @@ var machine = raftstate.New[State]("locks",
 		"enqueue": Enqueue{}, "leave": Leave{}, "put": Put{}, "delete": Delete{},
 	},
 	raftstate.Commands{"upgrade-2": Upgrade2{}, "withdraw": Withdraw{}},
-)
+).BeginWith(Upgrade2{})
 
 // State is the replicated state.
 type State struct {

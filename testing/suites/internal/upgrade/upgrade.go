@@ -63,11 +63,18 @@ type Cluster struct {
 
 // Found starts the servers n1 to n3 with the last release.
 func Found(t *testing.T, p Programs) *Cluster {
+	c := Plan(t, p)
+	for _, s := range c.Servers {
+		c.Start(s, p.Released)
+	}
+	return c
+}
+
+// Plan returns a cluster whose servers have not been started.
+func Plan(t *testing.T, p Programs) *Cluster {
 	c := &Cluster{Programs: p, t: t, Join: child.FreeAddrs(t, 3)}
 	for i, web := range child.FreeAddrs(t, len(c.Join)) {
-		s := &Server{ID: fmt.Sprint("n", i+1), Dir: t.TempDir(), Web: web, Address: c.Join[i]}
-		c.Servers = append(c.Servers, s)
-		c.Start(s, p.Released)
+		c.Servers = append(c.Servers, &Server{ID: fmt.Sprint("n", i+1), Dir: t.TempDir(), Web: web, Address: c.Join[i]})
 	}
 	return c
 }

@@ -40,6 +40,32 @@ func TestTimersAndKeysAcrossReleases(t *testing.T) {
 	t.Logf("%d writes were acknowledged", len(keys))
 }
 
+// The last release applies the first command of a new state alike, so such a cluster can be rolled back.
+func TestNewStateAcrossReleases(t *testing.T) {
+	c := &cluster{Cluster: upgrade.Plan(t, upgrade.Build(t)), t: t}
+	const versioned = "VERSIONED=1"
+	newer := c.Servers[0]
+	c.Start(newer, c.Current, versioned)
+	for _, s := range c.Servers[1:] {
+		c.Start(s, c.Released, versioned)
+	}
+	var keys []string
+	for range 2 {
+		for _, s := range c.Servers {
+			keys = append(keys, fmt.Sprint("key", len(keys)))
+			c.await(func() error { _, err := scheduleOn(s, keys[len(keys)-1], time.Hour); return err })
+			var got state
+			if c.await(func() error { return s.Call("/read", &got) }); got.Version != 1 {
+				t.Errorf("a call on %s has run at version %d", s.ID, got.Version)
+			}
+			c.await(func() error { return checkJobs(s, keys) })
+		}
+		c.raftctl("compare")
+		newer.Process.Kill()
+		c.Start(newer, c.Released, versioned)
+	}
+}
+
 func scheduleOn(s *upgrade.Server, key string, keep time.Duration) (count int64, err error) {
 	err = s.Call(fmt.Sprintf("/schedule/%s/%v", key, keep), &count)
 	return count, err
