@@ -196,6 +196,32 @@ func TestWatchEndsOnAFollowerThatCannotFollow(t *testing.T) {
 	}
 }
 
+// Only the leader sees that its entries don't arrive.
+func TestWatchEndsOnAFollowerThatGetsOnlyHeartbeats(t *testing.T) {
+	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
+		leader := c.leader(0)
+		follower := (leader + 1) % 3
+		ended := c.endOfWatch(follower, rowsOf)
+		time.Sleep(time.Minute)
+		c.network.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && len(r.Entries) > 0 && m.To == c.address(follower) {
+				return errors.New("the packet is too large")
+			}
+			return nil
+		})
+		mustCall(c, leader, setRow{1, 1})
+		err := <-ended
+		matches(t, err, []error{ErrCutOff})
+		mentions(t, err, "no_entries")
+
+		c.network.Intercept(nil)
+		c.read(follower)
+		ended = c.endOfWatch(follower, rowsOf)
+		time.Sleep(time.Minute)
+		same(t, len(ended), 0)
+	})
+}
+
 func TestWatchOutlastsASlowElection(t *testing.T) {
 	runCluster(t, boardMachine, 3, func(t *testing.T, c *cluster[board]) {
 		c.timeout = 5 * time.Second

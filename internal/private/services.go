@@ -8,7 +8,7 @@ import (
 )
 
 // WatchCutOff returns a channel that gets those conditions of a *raft.Raft that are in
-// health.CutOff, at once and after each change, until ctx is done. It also returns the time within
+// health.CutOff or health.NoEntries, at once and after each change, until ctx is done. It also returns the time within
 // which an election ends them. Package raft sets the hook.
 var WatchCutOff func(ctx context.Context, node any) (_ <-chan health.Conditions, election time.Duration)
 
