@@ -255,6 +255,22 @@ func TestServerThatIsNotAdmittedLogsOnceAMinute(t *testing.T) {
 	})
 }
 
+// The leader's first requests arrive before the answer that admits the server.
+func TestJoiningServerCausesNoError(t *testing.T) {
+	logs := logbooks{}
+	bubble(t, options{config: logs.keep, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		c.converge()
+		logs[lead.id].take()
+		n := c.add()
+		n.joinCluster(c.nodes...)
+		c.awaitSuffrage(n, "Voter")
+		if lines := logs[lead.id].take(); count(lines, "ERROR") > 0 {
+			t.Errorf("the leader has logged %q", lines)
+		}
+	})
+}
+
 // While the successor stores its vote, it answers the old leader with its new term. That is the
 // expected end of a transfer, and no error.
 func TestSuccessfulTransferLogsNoError(t *testing.T) {

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 // This file tests that tokens keep rising through restores and recoveries.
@@ -429,6 +432,32 @@ func TestIndexUserStartsAboveTheLostIndexes(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestIndexUserMakesRoomForItsSnapshot(t *testing.T) {
+	disk := crashtest.NewDisk()
+	open := func(n *node) {
+		snapshots, err := private.OpenSnapshots(disk, "/data", 2)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.snaps = snapshots.(raft.SnapshotStore)
+	}
+	bubble(t, options{size: 1, prepare: open}, func(t *testing.T, c *cluster) {
+		n := c.leader()
+		for _, command := range []string{strings.Repeat("a", 1<<20), "b"} {
+			n.apply(command)
+			c.must(n.Snapshot())
+		}
+		n.stop()
+		open(n)
+		n.recoverWith(false, members(n))
+		n.handOutIndexes(nil)
+		disk.Room = 1 << 19
+		n.start()
+		c.leader().apply("c")
+		c.expectAbove(n.LastIndex(), 1000)
+	})
 }
 
 // An upgrade or a restart raises nothing once the recovered cluster has been used.
