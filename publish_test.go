@@ -249,6 +249,9 @@ func TestPeerHealthRules(t *testing.T) {
 			"fail; wait 9s; fail; heartbeat at 5 = none; wait 1s; heartbeat at 5 = no_entries"},
 		{"a peer that needs no entries does not fail", "fail; wait 10s; heartbeat at 1000 = none"},
 		{"failures during an absence do not count", "fail; wait 10s; come back; heartbeat at 5 = none"},
+		{"failures that keep making a peer absent count, until it takes entries",
+			`fail; come back; heartbeat at 5 = none; fail; wait 10s; come back; heartbeat at 5 = no_entries, catching_up;
+			take entries; heartbeat at 5 = catching_up`},
 		{"a restore excuses failures", "fail; wait 10s; restore; heartbeat at 5 = none"},
 		{"so does a transfer that waits for its turn", "fail; wait 10s; queue a snapshot; heartbeat at 5 = none"},
 		{"so does a transfer while it advances",
