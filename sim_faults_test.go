@@ -561,6 +561,11 @@ func (s *sim) planEpisode() {
 // and plays the episode.
 func (s *sim) playEpisode() {
 	s.tracef("# episode\n")
+	// A leader that has moved without a join list keeps its former address from any new member, until
+	// an operator gives it the new one.
+	if sv := s.leader(); !sv.node.hasJoinList && sv.node.raft.moves.isUnlisted() {
+		s.changeAndSettle(AddVoter, sv)
+	}
 	members := s.viewOf(s.leader()).config.config
 	for _, sv := range s.servers {
 		if _, ok := members.find(sv.id); !ok {
