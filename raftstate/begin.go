@@ -20,7 +20,8 @@ type beginning struct {
 // activates the newest version which you will not roll back, or nil for version 0.
 //
 // Several servers may call the command, so it must be harmless to repeat, also after other commands
-// or a restore. BeginWith panics if its type was not passed to [New].
+// or a restore. It must always succeed on an empty state. BeginWith panics if its type was not passed to
+// [New].
 //
 // If a service has several versions and names no command, a new state takes only a successful command
 // of the newest version. [Call] refuses any other, which would run without the newer behaviour.
@@ -122,9 +123,13 @@ func (r *Replica[S]) beginAtFounding() {
 		return
 	}
 	go func() {
-		// A server that joins a cluster changes its configuration, and must not rule out its rollback.
 		ctx := context.Background()
-		if _, err := r.Node.ReadIndex(ctx); err == nil && r.Node.GetConfiguration().Index() == 1 {
+		if _, err := r.Node.ReadIndex(ctx); err != nil {
+			return
+		}
+		// A server that has joined has changed the configuration, and must not rule out a rollback. One
+		// that is alone can still join another cluster, but only without a command.
+		if c := r.Node.GetConfiguration(); c.Index() == 1 && len(c.Configuration().Servers) > 1 {
 			_ = r.begin(ctx)
 		}
 	}()

@@ -52,6 +52,17 @@ func TestEmptyClusterBeginsWithItsFirstCalls(t *testing.T) {
 	})
 }
 
+// A command would keep a server that has begun alone out of any other cluster.
+func TestSoleServerBeginsOnlyWithItsFirstCall(t *testing.T) {
+	runCluster(t, versionedBank.BeginWith(add{1}), 1, func(t *testing.T, c *cluster[bank]) {
+		time.Sleep(time.Minute)
+		same(t, c.read(0).N, int64(0))
+		same(t, *c.at(0).Node.Status().StateVersion, uint64(2))
+		mustCall(c, 0, noteVersion{})
+		same(t, c.read(0).Notes, []string{"2"})
+	})
+}
+
 func TestNewStateWithoutANamedCommandTakesOnlyTheNewestVersion(t *testing.T) {
 	runCluster(t, versionedBank, 3, func(t *testing.T, c *cluster[bank]) {
 		_, old := Call(c.context(), c.at(0), noteVersion{})
