@@ -14,7 +14,7 @@ import (
 var floors = []string{
 	"config.go configuration.go errors.go log.go future.go fsm.go snapshot.go transport.go status.go",
 	"inmem_store.go inmem_transport.go file_snapshot.go net_transport.go wire.go ask.go mock.go mock_batch.go",
-	"rules.go stored_log.go stored_records.go stored_snapshots.go recovery.go",
+	"rules.go stored_log.go stored_records.go stored_snapshots.go stored_history.go recovery.go",
 }
 
 func floorOf(file string) int {

@@ -1,7 +1,7 @@
 package recipes
 
 import (
-	"encoding/json"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -49,18 +50,37 @@ func findDeletions(out io.Writer, dir, job string) error {
 	return nil
 }
 
-func exportState(out io.Writer, dir string) error {
-	var last Schedule
-	for step, err := range scheduler.Replay(dir) {
+func undo(fsm raft.FSM, dir string, backup io.Reader, bad uint64, repaired io.Writer) error {
+	options := raftnode.ReplayOptions{Backup: backup, Skip: []uint64{bad}, Output: repaired}
+	for step, err := range raftnode.Replay(raftnode.Config{Dir: dir}, fsm, options) {
 		if err != nil {
 			return err
 		}
-		if step.MaybeUncommitted {
-			slog.Warn("this may never have been committed", "index", step.Index, "command", step.Command)
-		}
-		last = step.State
+		fmt.Printf("%d %q: %v\n", step.Index, step.Command, step.Response)
 	}
-	return json.NewEncoder(out).Encode(last)
+	return nil
+}
+
+func TestUndoRecipe(t *testing.T) {
+	rafttest.Synctest(t, func(t *testing.T) {
+		dir := t.TempDir()
+		node, err := raftnode.Open(raftnode.Config{Dir: dir, Transport: rafttest.NewNetwork(1).Join("a"), Logger: slog.New(slog.DiscardHandler)}, new(rafttest.MockFSM))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var backup, repaired bytes.Buffer
+		_, _, errFirst := node.Propose(t.Context(), []byte("first"))
+		errBackup := node.Backup(t.Context(), &backup)
+		_, bad, errBad := node.Propose(t.Context(), []byte("bad"))
+		_, _, errLast := node.Propose(t.Context(), []byte("last"))
+		fsm := new(rafttest.MockFSM)
+		if err := errors.Join(errFirst, errBackup, errBad, errLast, node.Shutdown(t.Context()), undo(fsm, dir, &backup, bad, &repaired)); err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%s", fsm.Logs()); got != "[first last]" || repaired.Len() == 0 {
+			t.Errorf("the FSM has %s, and the output %d bytes", got, repaired.Len())
+		}
+	})
 }
 
 func TestReplayRecipes(t *testing.T) {
@@ -73,15 +93,12 @@ func TestReplayRecipes(t *testing.T) {
 		_, errFirst := raftstate.Call(t.Context(), r, Submit{"backup", "ann"})
 		time.Sleep(2 * time.Hour)
 		_, errSecond := raftstate.Call(t.Context(), r, Submit{"report", "bob"})
-		var found, exported strings.Builder
-		if err := errors.Join(errFirst, errSecond, r.Node.Shutdown(t.Context()), findDeletions(&found, dir, "backup"), exportState(&exported, dir)); err != nil {
+		var found strings.Builder
+		if err := errors.Join(errFirst, errSecond, r.Node.Shutdown(t.Context()), findDeletions(&found, dir, "backup")); err != nil {
 			t.Fatal(err)
 		}
 		if got := found.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, "Expire{Job:backup}, by a timer: true\n") {
 			t.Errorf("the deletions are %q", got)
-		}
-		if got := exported.String(); got != `{"Jobs":{"report":"bob"}}`+"\n" {
-			t.Errorf("the export is %q", got)
 		}
 	})
 }

@@ -167,7 +167,7 @@ go() {
 	mkdir -p "${file%/*}" && cp "$SITE/built/${file##*/}" "$file"
 }
 save_shell() {
-	declare -p old new host successor server machine survivor via backup silence RAFTCTL_TLS RAFTCTL_TOKEN_FILE || :
+	declare -p old new host successor server machine survivor via backup bad silence RAFTCTL_TLS RAFTCTL_TOKEN_FILE || :
 	declare -f
 	printf 'cd %q' "$PWD"
 } > ~/shell 2> /dev/null
