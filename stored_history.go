@@ -5,18 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft/internal/logbase"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file finds how far back a stopped server's history reaches, for raftnode.Replay.
 
 func init() {
-	private.FindHistory = func(logs, stable, snaps any, version uint64, backup *private.Position, restore func(io.Reader, private.Position) error) (private.History, error) {
-		return findHistory(logs.(LogStore), stable.(StableStore), snaps.(SnapshotStore), version, backup, restore)
+	private.FindHistory = func(fsm, logs, stable, snaps any, version uint64, backup *private.Position, state io.Reader) (private.History, error) {
+		return findHistory(fsm.(FSM), logs.(LogStore), stable.(StableStore), snaps.(SnapshotStore), version, backup, state)
 	}
 	private.PersistState = func(fsm, snaps any, at private.Position) (string, error) {
 		_, trans := NewInmemTransport("")
@@ -26,8 +28,14 @@ func init() {
 }
 
 // findHistory implements [private.FindHistory].
-func findHistory(logs LogStore, stable StableStore, snaps SnapshotStore, version uint64, backup *private.Position,
-	restore func(io.Reader, private.Position) error) (h private.History, err error) {
+func findHistory(fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, version uint64, backup *private.Position, state io.Reader) (h private.History, err error) {
+	if durable, ok := fsm.(DurableFSM); ok {
+		if held, err := lastDurable(durable); err != nil || held.index > 0 {
+			return h, cmp.Or(err, errors.New("the FSM has a state, which the replay would overwrite: pass one with a new database"))
+		}
+	} else if err := checkDurable(fsm); err != nil {
+		return h, err
+	}
 	if _, h.Required, err = readVersions(stable, &Config{LocalID: "the server", Version: version}); err != nil {
 		return h, err
 	}
@@ -37,18 +45,15 @@ func findHistory(logs LogStore, stable StableStore, snaps SnapshotStore, version
 	} else if id != 0 {
 		h.After.Cluster = id.String()
 	}
-	search, err := searchStores(logbase.ToStart, afterLastGap(logs), stable, snaps)
+	search, err := searchStores(logbase.ToStart, afterLastGap(logs, snaps), stable, snaps)
 	if err != nil {
 		return h, err
 	}
-	var use func(*logbase.Snapshot, io.Reader) error
-	if backup == nil {
-		use = func(s *logbase.Snapshot, state io.Reader) error {
-			h.After.Index, h.After.Term = s.End.Index, s.End.Term
-			return restore(state, h.After)
-		}
+	restore := func(meta *SnapshotMeta, state io.ReadCloser) error {
+		h.After.Index, h.After.Term = meta.Index, meta.Term
+		return restoreFSM(fsm, meta, state, hclog.NewNullLogger())
 	}
-	base, oldest, err := search.chooseOldest(use)
+	base, oldest, err := search.chooseOldest(backup == nil, restore)
 	if err != nil {
 		return h, err
 	}
@@ -59,7 +64,7 @@ func findHistory(logs LogStore, stable StableStore, snaps SnapshotStore, version
 	defer trans.Close()
 	log, err := openLog(search.logs, base, trans)
 	if err != nil {
-		return h, search.explainGap(err)
+		return h, fmt.Errorf("use another server's files, because this one could not start: %w", search.explainGap(err))
 	}
 	var stored uint64
 	if tracker, ok := commitTracker(search.logs); ok {
@@ -72,30 +77,34 @@ func findHistory(logs LogStore, stable StableStore, snaps SnapshotStore, version
 	if commit := search.record.history.commitIn(&log.raftLog, stored); log.joined || search.record.history.confirmed == base || commit > base.index {
 		h.Committed = max(commit, base.index)
 	}
-	if backup != nil {
-		h.After.Index, h.After.Term = backup.Index, backup.Term
-		err = checkContinues(&log.raftLog, oldest, h.After.Cluster, *backup)
+	if backup == nil {
+		verdict, _, err := keysOf(stable).ReadAdded(stablekeys.Diverged)
+		h.IsDiverged = h.After.Index > 0 && len(verdict) > 0 && string(verdict) != "null"
+		return h, err
 	}
+	if err := checkContinues(&log.raftLog, oldest, h.After.Cluster, *backup); err != nil {
+		return h, err
+	}
+	err = restore(&SnapshotMeta{Index: backup.Index, Term: backup.Term}, io.NopCloser(state))
 	return h, err
 }
 
 // chooseOldest returns the end of the snapshot with which the server would start, and that of the oldest
-// one from which the log leads there. Either is zero for none. It passes the oldest to use, if that
-// is not nil.
-func (s *baseSearch) chooseOldest(use func(*logbase.Snapshot, io.Reader) error) (base, oldestEnd entryID, err error) {
+// one from which the log leads there. Either is zero for none. It restores the oldest, if that is needed.
+func (s *baseSearch) chooseOldest(isNeeded bool, restore func(*SnapshotMeta, io.ReadCloser) error) (base, oldestEnd entryID, err error) {
 	logger := hclog.NewNullLogger()
 	s.distrustFutureTerms(logger)
 	var oldest *logbase.Snapshot
 	open := func() (*SnapshotMeta, error) {
-		return useSnapshot(s.snaps, oldest.ID, func(_ *SnapshotMeta, state io.ReadCloser) error {
+		return useSnapshot(s.snaps, oldest.ID, func(meta *SnapshotMeta, state io.ReadCloser) error {
 			if oldest.IsDamaged {
 				return errors.New("the snapshot has damaged metadata, or belongs to another server")
 			}
-			return use(oldest, state)
+			return restore(meta, state)
 		})
 	}
 	meta, err := s.choose(logger, func(listed *SnapshotMeta) (*SnapshotMeta, error) {
-		if oldest = logbase.Oldest(s.facts, s.decision.Use); oldest != s.decision.Use || use == nil {
+		if oldest = logbase.Oldest(s.facts, s.decision.Use); oldest != s.decision.Use || !isNeeded {
 			return listed, s.logErr // the log has the way to this snapshot, so its data is not needed
 		}
 		return open()
@@ -103,7 +112,7 @@ func (s *baseSearch) chooseOldest(use func(*logbase.Snapshot, io.Reader) error) 
 	if err != nil || meta == nil || oldest == nil {
 		return lastEntryOrZero(meta), entryID{}, err
 	}
-	if oldest != s.decision.Use && use != nil {
+	if oldest != s.decision.Use && isNeeded {
 		if _, err = open(); err != nil {
 			err = fmt.Errorf("%w; if only this snapshot is at fault, remove it from a copy of the directory, to begin with a later one", err)
 		}
@@ -132,17 +141,21 @@ func checkContinues(log *raftLog, oldest entryID, cluster string, backup private
 }
 
 // afterLastGap hides the entries before a gap in a log. hashicorp/raft leaves one when it installs a
-// snapshot, and the entries before it may never have been committed.
-func afterLastGap(logs LogStore) LogStore {
+// snapshot, and the entries before it may never have been committed. If those reach up to the
+// snapshot, only their lower term shows that. The search itself judges the newest snapshot.
+func afterLastGap(logs LogStore, snaps SnapshotStore) LogStore {
 	first, firstErr := logs.FirstIndex()
 	last, lastErr := logs.LastIndex()
-	if m, ok := logs.(MonotonicLogStore); ok && m.IsMonotonic() || firstErr != nil || lastErr != nil {
+	listed, listErr := snaps.List()
+	if m, ok := logs.(MonotonicLogStore); ok && m.IsMonotonic() || cmp.Or(firstErr, lastErr, listErr) != nil {
 		return logs // the caller meets the error again
 	}
 	var e Log
 	for index := last; index > first; index-- {
 		if isNotFound(logs.GetLog(index, &e)) {
 			return logTail{logs, index + 1}
+		} else if slices.IndexFunc(listed, func(s *SnapshotMeta) bool { return s.Index == index && s.Term > e.Term }) > 0 {
+			return logTail{logs, index + 2} // that snapshot may also be left from a restore that no majority has got
 		}
 	}
 	return logs
