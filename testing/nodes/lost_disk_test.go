@@ -273,10 +273,10 @@ func TestCommitIndexThatNoVoterReachesIsForgotten(t *testing.T) {
 	})
 }
 
-// At another address, the old disk looks like a member that has moved. It votes only once it has
-// what the refilled server has acknowledged.
-func TestOldDiskOfARefilledServerCatchesUpFirst(t *testing.T) {
-	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(_ *testing.T, c *cluster) {
+// At another address, the old disk looks like a member that has moved. It votes only once the other voters
+// have committed its demotion, and so what the refilled server has acknowledged.
+func TestOldDiskOfARefilledServerIsDemotedFirst(t *testing.T) {
+	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		all := []*node{c.add(), c.add(), c.add()}
 		for _, n := range all {
 			n.joinCluster(all...)
@@ -293,11 +293,16 @@ func TestOldDiskOfARefilledServerCatchesUpFirst(t *testing.T) {
 		c.awaitSuffrage(member, "Staging")
 		c.awaitSuffrage(member, "Voter")
 		lead.apply("b")
+		next := lead.LastIndex() + 1
 		member.stop()
 		old.start()
-		c.awaitSuffrage(old, "Staging")
-		c.awaitSuffrage(old, "Voter")
 		c.expect("a", "b")
+		c.awaitSuffrage(old, "Voter")
+		var e raft.Log
+		must(t, lead.logs.GetLog(next, &e))
+		if servers := raft.DecodeConfiguration(e.Data).Servers; !slices.Contains(servers, raft.Server{Suffrage: raft.Staging, ID: member.id, Address: member.addr}) {
+			c.t.Errorf("the move begins with %v", servers)
+		}
 	})
 }
 
