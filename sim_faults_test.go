@@ -561,9 +561,9 @@ func (s *sim) planEpisode() {
 // and plays the episode.
 func (s *sim) playEpisode() {
 	s.tracef("# episode\n")
-	// A leader that has moved without a join list keeps its former address from any new member, until
-	// an operator gives it the new one.
-	if sv := s.leader(); !sv.node.hasJoinList && sv.node.raft.moves.isUnlisted() {
+	// A leader that has moved without a join list, or without followers, keeps its former address from
+	// any new member, until an operator gives it the new one.
+	if sv := s.leader(); sv.node.raft.moves.isUnlisted() && (!sv.node.hasJoinList || len(sv.node.raft.leadership.members.peers) == 0) {
 		s.changeAndSettle(AddVoter, sv)
 	}
 	members := s.viewOf(s.leader()).config.config

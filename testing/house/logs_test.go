@@ -211,6 +211,8 @@ func logLines(files []*ast.File, info *types.Info) (lines []logLine) {
 			l.level = call.Fun.(*ast.SelectorExpr).Sel.Name
 			if log, ok := call.Args[max(first-2, 0)].(*ast.SelectorExpr); ok && first > 1 {
 				l.level = log.Sel.Name
+			} else if first > 1 && strings.Contains(types.ExprString(call.Args[first-2]), "levelOfFailure") {
+				l.level = "Error" // unless the failure is expected
 			}
 			text := call.Args[first-1]
 			for sum, ok := text.(*ast.BinaryExpr); ok && info.Types[text].Value == nil; sum, ok = text.(*ast.BinaryExpr) {

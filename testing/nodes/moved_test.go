@@ -273,18 +273,18 @@ func TestSwappedServersThatAreReachedStopAsking(t *testing.T) {
 // A member restarts with a new name for an address that still works.
 func TestAddServerRecordsTheAddressThatAVoterAdvertises(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, f := c.split()
+		_, f := c.split()
 		c.converge()
 		resolve := func(n *node) {
 			n.wire = func(trans raft.Transport) raft.Transport { return aliased{named{trans.(endpoint), n.addr + "-alias"}} }
 			n.restart()
 		}
 		copied := f[1].copy()
-		copied.start()
 		for _, n := range c.nodes[:3] {
 			resolve(n)
 		}
-		lead = c.leader()
+		lead := c.leader()
+		copied.start()
 		if err := lead.AddServer(t.Context(), copied.id, copied.addr); !errors.Is(err, raft.ErrNoEffect) {
 			t.Errorf("AddServer of a copy returns %v", err)
 		}
