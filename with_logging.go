@@ -351,17 +351,17 @@ func (t *telemetry) replicatorBroken(p *peer, err error) {
 	hungUp := p.failureLogs.pipelining && !dial.IsTimeout(err) && !errors.Is(err, ErrOldVersion)
 	if !p.contact.isSilent && !hungUp {
 		p.failureLogs.last = failure{err, t.env.now}
-		p.failureLogs.replication.Failed(t.env.now, t.levelOfFailure(p, err), "failed to appendEntries to", "peer", p.server.ID, "error", err)
+		p.failureLogs.replication.Failed(t.env.now, levelOfFailure(t.logger, p, err), "failed to appendEntries to", "peer", p.server.ID, "error", err)
 	}
 }
 
 // levelOfFailure returns the function that logs a failed request to a peer. A joining server refuses
 // the first ones, which arrive before the answer that admits it. A voter that does has lost its disk.
-func (t *telemetry) levelOfFailure(p *peer, err error) func(string, ...any) {
+func levelOfFailure(logger hclog.Logger, p *peer, err error) func(string, ...any) {
 	if p.server.Suffrage != Voter && classifyRefusal(err) == isNotAdmitted {
-		return t.logger.Info
+		return logger.Info
 	}
-	return t.logger.Error
+	return logger.Error
 }
 
 // replicating logs that replication to a peer has recovered, or has switched to a pipeline.
@@ -393,7 +393,7 @@ func (t *telemetry) replicatorClosed(p *peer) {
 // observers.
 func (t *telemetry) heartbeatFailed(p *peer, err error) {
 	p.failureLogs.last = failure{err, t.env.now}
-	p.failureLogs.heartbeats.Failed(t.env.now, t.levelOfFailure(p, err), "failed to heartbeat to", "peer", p.server.Address,
+	p.failureLogs.heartbeats.Failed(t.env.now, levelOfFailure(t.logger, p, err), "failed to heartbeat to", "peer", p.server.Address,
 		"peer-id", p.server.ID, "backoff time", p.contact.pausedUntil.Sub(t.env.now).String(), "error", err)
 	t.observe(FailedHeartbeatObservation{PeerID: p.server.ID, LastContact: p.contact.at})
 }
