@@ -209,12 +209,12 @@ func (w *twins) admits(c *call) bool {
 }
 
 // noteRequest notes that a server asks to be listed at its address. Without a join list it may do
-// that only after a swap.
+// that only after a swap. A ForwardMoved without the Number 1 is only a hint.
 func (w *twins) noteRequest(from *transport, req *raft.ForwardRequest) {
 	switch {
 	case req.Kind == raft.ForwardAdmission || req.Kind == raft.ForwardNonvoterAdmission:
 		w.wanted.Store(from.addr, true)
-	case req.Kind == raft.ForwardMoved && string(req.Server) == string(from.id) && string(req.Address) == string(from.addr):
+	case req.Kind == raft.ForwardMoved && req.Number == 1 && string(req.Server) == string(from.id) && string(req.Address) == string(from.addr):
 		if _, isTraded := w.traded.Load(from.addr); from.list == nil && !isTraded {
 			w.fail(unaskedMove, "%s asks for its move without a join list", from)
 		}
