@@ -20,7 +20,6 @@ var onPurpose = map[string]difference{
 	"O17":  {verdict.NeedsPerson, "a mistyped address must not destroy the commands of another cluster"},
 	"O19b": {verdict.ChangesLeader, "each recovery draws its own term, so that servers which were recovered apart never pass for one history"},
 	"W5d":  {verdict.ChangesLeader, "writes go on sooner under a leader whose disk works"},
-	"W7c":  {verdict.Stalls, "the leader records the new address in an entry that the FSM does not see; hashicorp/raft loses the member instead"},
 }
 
 // excuses lists the differences on purpose in lines of words, and the histories in which Raft
@@ -148,6 +147,10 @@ var excuses = []excuse{
 	{
 		symptoms: "voters-differ", history: `(grownonvoter|demote):\S+ (\S+ )*(wipeboot|recover|` + wrongList + `):[SFR]`,
 		reason: "a leader corrects no list that gives a vote to another running server",
+	},
+	{
+		symptoms: "no-writes left-behind", history: `drift`, circumstance: words.MovedUnasked,
+		reason: "only a join list tells a member that has moved from its copy; without one it needs AddVoter, as with hashicorp/raft",
 	},
 	{
 		symptoms: "no-writes left-behind", history: `drift`, circumstance: words.MovedEmpty,

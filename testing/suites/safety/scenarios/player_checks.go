@@ -196,7 +196,11 @@ func (p *player) observeLastState() {
 		p.ledger.observe(words.HalfEmpty)
 	}
 	for _, s := range p.list {
-		if c := p.computerOf(s.ID); s.Address != c.server().Address && c.running() != nil && (c.service.LastIndex() <= 1 || c.isStray.Load()) {
+		switch c := p.computerOf(s.ID); {
+		case s.Address == c.server().Address, c.running() == nil:
+		case !p.Has("node") && !p.Has("host"):
+			p.ledger.observe(words.MovedUnasked)
+		case c.service.LastIndex() <= 1 || c.isStray.Load():
 			p.ledger.observe(words.MovedEmpty)
 		}
 	}

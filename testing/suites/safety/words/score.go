@@ -165,6 +165,7 @@ const (
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
 	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
 	MovedEmpty     Circumstance = "moved-empty"      // a member at an unlisted address has no entry of a leader, or is a stray
+	MovedUnasked   Circumstance = "moved-unasked"    // a member at an unlisted address has no join list
 	MajorityMoved  Circumstance = "majority-moved"   // by the longest log, the voters that have not moved are no majority
 )
 
