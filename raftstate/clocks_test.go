@@ -26,7 +26,7 @@ var clockHistories = flag.Int("clocks", 6, "the number of histories in TestRando
 
 var (
 	bankVersion0 = New[bank]("bank", Commands{"add": add{}, "plan": plan{}})
-	bankVersion1 = New[bank]("bank", Commands{"add": add{}, "plan": plan{}}, Commands{"note": note{}})
+	bankVersion1 = New[bank]("bank", Commands{"add": add{}, "plan": plan{}}, Commands{"note": note{}}).BeginWith(nil)
 )
 
 // settling is the time after a fault by which a leader is elected and the others have caught up.
