@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft/internal/handoff"
 	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/metrics"
-	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/progress"
 )
 
@@ -290,10 +289,6 @@ func (s *shared) flushCallCounts() {
 // --- Totals
 //
 // This section feeds the counters and histograms that the admin handlers serve.
-
-func init() {
-	private.TotalsOf = func(node any) *metrics.Totals { return node.(*Raft).ownTotals() }
-}
 
 // ownTotals returns the node's totals, or nil for a zero Raft.
 func (s *shared) ownTotals() *metrics.Totals {

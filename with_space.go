@@ -429,7 +429,6 @@ func (l *leadership) isKnownToLackSpace() bool {
 
 func init() {
 	private.SnapshotFilesOf = func(snapshots any) *snapdir.Store { return &snapshots.(*FileSnapshotStore).files }
-	private.ShortenLog = func(node any) { node.(*Raft).sendToMainLoop(shortenLogEvent{}) }
 }
 
 // shortenLogEvent is a host's request to give up the log that the node may no longer keep.

@@ -172,7 +172,7 @@ func number(is bool) float64 {
 
 func (h *Handler) metrics(w http.ResponseWriter, _ *http.Request) {
 	s := h.Raft.Status()
-	serveMetrics(w, metricsText(&s, private.GaugesOf(h.Raft))+totalsText(private.TotalsOf(h.Raft)))
+	serveMetrics(w, metricsText(&s, private.NodeOf(h.Raft).Gauges())+totalsText(private.NodeOf(h.Raft).Totals()))
 }
 
 func serveMetrics(w http.ResponseWriter, text string) {
@@ -276,7 +276,7 @@ func summarizeGroups(host *raftgroups.Host) (f groupSummary) {
 		if node := host.Node(group); node != nil {
 			s := node.Status()
 			f.conditions.add(&s)
-			gauges := private.GaugesOf(node.Raft)
+			gauges := private.NodeOf(node.Raft).Gauges()
 			f.lastBackup = max(f.lastBackup, gauges.LastBackup)
 			f.services.add(gauges.Service)
 			if gauges.IsStalled {

@@ -87,7 +87,7 @@ func (k *spaceKeeper) needsSnapshot(group string, isUnreadable bool) {
 	go func() {
 		if isUnreadable {
 			t.doubtedBefore.Store(t.store.Holding().Next)
-			private.ShortenLog(t.node.Raft)
+			private.NodeOf(t.node.Raft).ShortenLog()
 		}
 		if isUnreadable || t.isWorthASnapshot() {
 			t.node.Snapshot() // if the snapshot fails, the node logs the error

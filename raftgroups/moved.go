@@ -96,7 +96,7 @@ func (h *Host) askWhetherRemoved(ctx context.Context, other *hostcall.Answer, gr
 		}
 		// The leader of another cluster with the same name knows nothing about this replica.
 		if !h.isVoterIn(r.Status) && r.Status.Cluster == node.Status().Cluster {
-			private.AskWhetherRemoved(ctx, node.Raft, string(other.ID), string(other.Asked))
+			private.NodeOf(node.Raft).AskWhetherRemoved(ctx, string(other.ID), string(other.Asked))
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (h *Host) replaceSnapshots(stopping <-chan struct{}) {
 		done := make(chan struct{})
 		go func() { // this goroutine ends at the latest when the node stops
 			defer close(done)
-			private.ReplaceLostSnapshot(t.node.Raft)
+			private.NodeOf(t.node.Raft).ReplaceLostSnapshot()
 		}()
 		select {
 		case <-done:

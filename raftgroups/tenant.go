@@ -220,7 +220,7 @@ func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	go func() { // this goroutine ends at the latest when the node stops
 		defer close(done)
 		defer t.isBusy.Store(false)
-		private.ShortenLog(t.node.Raft)
+		private.NodeOf(t.node.Raft).ShortenLog()
 		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
 			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
 		}

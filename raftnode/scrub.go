@@ -93,7 +93,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 			if config.ScrubInterval >= 0 {
 				newest.Check(n.Status().SnapshotIndex, stopping)
 			}
-			private.ReplaceLostSnapshot(n.Raft)
+			private.NodeOf(n.Raft).ReplaceLostSnapshot()
 		}))
 		causes = append(causes, newest.Err)
 	}
@@ -105,7 +105,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	if len(causes) == 0 {
 		return
 	}
-	private.WatchCondition(n.Raft, health.FileDamaged, func() (first error) {
+	private.NodeOf(n.Raft).WatchCondition(health.FileDamaged, func() (first error) {
 		for _, cause := range causes {
 			first = cmp.Or(first, cause())
 		}

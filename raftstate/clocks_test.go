@@ -122,7 +122,7 @@ func (c *clockLab) open(i int, m *Machine[bank], config raftnode.Config) (*Repli
 	if err != nil {
 		return nil, err
 	}
-	private.WatchAppends(r.Node.Raft, func(entries []*raft.Log, firstNew uint64) {
+	private.NodeOf(r.Node.Raft).WatchAppends(func(entries []*raft.Log, firstNew uint64) {
 		copies := make([]*raft.Log, len(entries))
 		for j, e := range entries {
 			copies[j], _ = c.stamped(i, *e)

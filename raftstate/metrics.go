@@ -18,7 +18,7 @@ type commandTotals map[*commandType]*metrics.CommandTotals
 func (c *catalog) newTotals(node *raft.Raft) commandTotals {
 	all := commandTotals{}
 	for name, command := range c.commandsByName {
-		all[command] = private.TotalsOf(node).Command(c.service, name)
+		all[command] = private.NodeOf(node).Totals().Command(c.service, name)
 	}
 	return all
 }

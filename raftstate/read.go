@@ -42,7 +42,7 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 	notifier := &r.fsm.notifier
 	notifier.numWaiters.Add(1)
 	defer notifier.numWaiters.Add(-1)
-	refused := private.NextRefusal(r.Node.Raft)
+	refused := private.NodeOf(r.Node.Raft).NextRefusal()
 	index, err := r.Node.ReadIndex(ctx)
 	for err == nil {
 		changed := notifier.nextChange()
@@ -60,7 +60,7 @@ func (r *Replica[S]) awaitChange(ctx context.Context, changed <-chan struct{}, r
 	select {
 	case <-changed:
 	case <-*refused:
-		*refused = private.NextRefusal(r.Node.Raft)
+		*refused = private.NodeOf(r.Node.Raft).NextRefusal()
 		_, err = r.Node.ReadIndex(ctx)
 	case <-ctx.Done():
 		err = ctx.Err()

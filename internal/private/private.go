@@ -8,7 +8,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/metrics"
 	"github.com/hashicorp/raft/internal/pacing"
 	"github.com/hashicorp/raft/internal/snapdir"
@@ -32,21 +31,6 @@ var (
 	// The store must have a watch that limits the log, and must not be in use yet.
 	SnapshotBySize func(snapshots any, rule pacing.SnapshotRule)
 
-	// ShortenLog makes a *raft.Raft look at its [vfs.SharedDisk] again. The node deletes the log
-	// entries that it may no longer keep. The call returns once the node has received the request.
-	ShortenLog func(node any)
-
-	// ReplaceLostSnapshot makes a *raft.Raft take a snapshot if its *raft.FileSnapshotStore lacks
-	// the one that the log continues, or knows it to be damaged. The call returns when the attempt
-	// has ended. The node may decline for now, so the caller repeats the call periodically.
-	ReplaceLostSnapshot func(node any)
-
-	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an
-	// error. The hook is for problems that only the packages around a node can see. The condition
-	// must take no ability away but health.Return, because the node's own decisions do not see it,
-	// and cause must not block.
-	WatchCondition func(node any, c health.Conditions, cause func() error)
-
 	// MarkJoinListAsStored notes in a *raft.Config that JoinCluster will get a list from the disk, so
 	// that the node does not ask to be moved.
 	MarkJoinListAsStored func(conf any)
@@ -54,12 +38,6 @@ var (
 	// CopyTLS copies a *raft.TransportTLS. While a transport uses the copy, SetSecret takes the
 	// original for in use too.
 	CopyTLS func(settings any) any
-
-	// GaugesOf returns the Gauges of a *raft.Raft.
-	GaugesOf func(node any) Gauges
-
-	// TotalsOf returns the totals of a *raft.Raft, or nil for a zero Raft.
-	TotalsOf func(node any) *metrics.Totals
 
 	// CountInto makes the nodes of a *raft.Coordinator add to a host's totals. The Coordinator must
 	// have no node yet.
@@ -70,27 +48,9 @@ var (
 	// seconds at most. For any other transport it returns at once.
 	AwaitAnswers func(ctx context.Context, trans any)
 
-	// NextRefusal returns a channel that is closed when a *raft.Raft next finds itself removed or
-	// diverged. ReadIndex then has the error.
-	NextRefusal func(node any) <-chan struct{}
-
-	// StopAndAnswer stops a *raft.Raft, and leaves its transport open. It waits as AwaitAnswers
-	// does, and within the same time for the local calls to end, and for the servers that were
-	// forwarding commands to hear that the node leads no more. A cause that is not nil becomes the
-	// node's Err.
-	StopAndAnswer func(ctx context.Context, node any, cause error)
-
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *pacing.Budget
 )
-
-// Gauges holds what a node's metrics need besides its Status.
-type Gauges struct {
-	IsStalled  bool  // see [health.Stall]
-	LastBackup int64 // the Unix time at which the node last delivered a whole backup, or 0
-
-	Service *ServiceGauges // nil unless the node runs a Service
-}
 
 // ShutDownNode is Shutdown for a *raftnode.Node. It calls afterTransfer once the node has no
 // leadership to transfer, before it waits for anything else. Package raftnode sets the hook.

@@ -188,7 +188,7 @@ func TestNodeEntryTooLarge(t *testing.T) {
 		if lead.LastIndex() != before {
 			t.Error("the entry was appended")
 		}
-		if n := private.TotalsOf(lead.Raft).Refused.Value(); n != 1 {
+		if n := private.NodeOf(lead.Raft).Totals().Refused.Value(); n != 1 {
 			t.Errorf("%d commands count as refused, want 1", n)
 		}
 	})
