@@ -21,6 +21,9 @@ func TestAgainstMap(t *testing.T) {
 			tree.Set(key, &i)
 			model[key] = &i
 		}
+		if tree.Len() != len(model) || tree.IsEmpty() != (len(model) == 0) {
+			t.Fatalf("after %d writes Len is %d, want %d", i+1, tree.Len(), len(model))
+		}
 		if i%500 == 0 {
 			check(t, tree, model, rng.IntN(1500))
 			check(t, old, oldModel, 0)
