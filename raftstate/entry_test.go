@@ -50,3 +50,20 @@ func TestLargeBodyKeepsItsFormat(t *testing.T) {
 		same(t, err, raft.ErrEntryTooLarge)
 	}
 }
+
+func TestLargeEntryUsesItsBufferAgain(t *testing.T) {
+	begin := func(buf []byte, size int) []byte {
+		entry, err := bankMachine.beginEntry(buf, raft.MaxEntrySize, uploadType, addressableValue(&upload{Text: strings.Repeat("x", size)}))
+		must(t, err)
+		return entry
+	}
+	for _, size := range []int{100, 100 << 10, 1 << 20} {
+		first := begin(nil, size)
+		if second := finishEntry(begin(first, size), envelope{At: 1}); !isWorthKeeping(first) || &second[0] != &first[0] {
+			t.Errorf("a second entry of %d bytes has got a new buffer", size)
+		}
+	}
+	if isWorthKeeping(begin(begin(nil, 100<<10), 100)) || isWorthKeeping(begin(nil, 3<<20)) {
+		t.Error("a buffer is kept although it is mostly empty, or very large")
+	}
+}
