@@ -75,6 +75,7 @@ var (
 	etcd         = entrant{peer: "etcd", store: "wal"}
 	oursWAL      = entrant{peer: "ours", store: "wal"}
 	oursTLS      = entrant{peer: "ours", store: "wal", transport: "tls"}
+	oursSecret   = entrant{peer: "ours", store: "wal", transport: "secret"}
 	oursGRPC     = entrant{peer: "ours", store: "wal", transport: "grpc"}
 	oursBolt     = entrant{peer: "ours", store: "bolt"}
 	oursLMDB     = entrant{peer: "ours", store: "lmdb"}
@@ -108,7 +109,7 @@ func writeCases() []testCase {
 		add("write/wal", workload{}, slices.Concat(libraries, []entrant{oursTLS, oursGRPC}), clients)
 		add("write/bolt", workload{}, []entrant{limit, upstreamBolt, oursBolt, oursLMDB}, clients)
 	}
-	add("processes/wal", workload{processes: 3}, []entrant{limit, etcd, oursWAL}, 1, 4)
+	add("processes/wal", workload{processes: 3}, []entrant{limit, etcd, oursWAL, oursSecret}, 1, 4, 1024)
 	// The baseline, peers/limit, runs only with three nodes, and needs a disk.
 	add("memory/n1", workload{nodes: 1}, []entrant{upstreamMem, oursMem}, 1, 4)
 	add("memory/n3", workload{nodes: 3}, []entrant{upstreamMem, oursMem}, 1, 4)
@@ -125,7 +126,7 @@ func commandCases() []testCase {
 		inMemory := workload{name: "write", nodes: 3, size: c.size, clients: c.clients}
 		inMemory.most = time.Second // The logs can grow by gigabytes a second.
 		all = append(all,
-			testCase{"commands/wal", column, onDisk, []entrant{limit, etcd, oursWAL}},
+			testCase{"commands/wal", column, onDisk, []entrant{limit, etcd, oursWAL, oursSecret}},
 			testCase{"commands/bolt", column, onDisk, []entrant{limit, upstreamBolt, oursBolt}},
 			testCase{"commands/memory", column, inMemory, []entrant{upstreamMem, oursMem}},
 		)

@@ -40,6 +40,7 @@ var peerTests = map[string][]peerTest{
 	"upstream": commonTests,
 	"ours": append([]peerTest{
 		{"-store wal -transport tls", "rate flushes", 2},
+		{"-store wal -transport secret -processes 3", "rate flushes", 2},
 		{"-store wal -transport grpc -clients 64", "rate flushes", 0},
 		{"-workload read -method readindex -writers 1", "rate writes", 0},
 		{"-workload read -method lease", "rate", 0},

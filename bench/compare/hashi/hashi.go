@@ -39,8 +39,8 @@ type Library struct {
 }
 
 // OpenTransport opens a transport that listens at the server's address. The returned function
-// closes the transport. Transports other than TCP are used only when all servers run in one
-// process.
+// closes the transport. Transports other than plain TCP and "secret" are used only when all servers
+// run in one process.
 type OpenTransport func(raft.Server, hclog.Logger) (trans raft.Transport, closing func() error, err error)
 
 // openTCP opens a plain TCP transport, which listens behind the node's relay if there is one.

@@ -127,7 +127,7 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.IntVar(&f.Clients, "clients", 1, "number of clients that call at the same time")
 	set.IntVar(&f.Writers, "writers", 0, "number of additional clients that write during the workload read")
 	set.IntVar(&f.Size, "size", 256, "size of a command in bytes")
-	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls, grpc or mem (default plain TCP)")
+	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls, secret, grpc or mem (default plain TCP)")
 	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
 	set.DurationVar(&f.Least, "least", 0, "shortest measured time, whatever -time says")
 	set.DurationVar(&f.Most, "most", 0, "longest measured time, whatever -time says")

@@ -37,7 +37,7 @@ func main() {
 	flag.IntVar(&o.runs, "runs", 3, "number of rounds; the sessions run only in the last")
 	flag.IntVar(&o.rows, "rows", 1_000_000, "number of rows")
 	flag.IntVar(&o.writers, "writers", 64, "number of callers that change the watched keys")
-	flag.DurationVar(&o.time, "time", time.Second, "time of each measurement of writes")
+	flag.DurationVar(&o.time, "time", time.Second, "time of each measurement of writes; put/c1024 takes twelve times as long")
 	flag.Parse()
 	if o.runs < 1 || o.rows < 2*o.many {
 		log.Fatalf("-runs must be positive, and -rows at least %d", 2*o.many)
