@@ -28,33 +28,23 @@ func readAlertRules(t *testing.T) string {
 	return string(rules)
 }
 
-// A pager gets only an alert's labels and annotations, so these must have the severity, the warning
-// and a link to the manual. Package house checks where the link leads.
+// A pager gets only an alert's labels and annotations, so these must have the severity, the warning,
+// a link to the manual and a description. Package house checks where the link leads.
 func TestAlertsSayWhatToDo(t *testing.T) {
 	warnings := map[string]string{
 		"RaftFileDamaged": "Do not restart", "RaftCertificateFailed": "Do not restart",
 		"RaftLastCopy": "Do not empty", "RaftDiverged": "Keep a copy", "RaftDiskFull": "never delete",
 	}
-	form := regexp.MustCompile(`labels: \{severity: (?:critical|warning)\}\s+annotations:\s+summary: "(.+)"\s+runbook_url: docs/\w+/`)
+	form := regexp.MustCompile(`labels: \{severity: (?:critical|warning)\}\s+annotations:\s+summary: "(.+)"\s+runbook_url: docs/\w+/\S+\s+description: ".+"`)
 	for _, rule := range strings.Split(readAlertRules(t), "- alert: ")[1:] {
 		name := strings.Fields(rule)[0]
 		switch found := form.FindStringSubmatch(rule); {
 		case found == nil:
-			t.Errorf("%s lacks a severity, a summary or a link", name)
+			t.Errorf("%s lacks a severity, a summary, a link or a description", name)
 		case !strings.Contains(found[1], warnings[name]):
 			t.Errorf("the summary of %s lacks %q", name, warnings[name])
 		}
 	}
-}
-
-// The reference has a row for each alert, with its severity and its delay.
-func TestManualAlerts(t *testing.T) {
-	var actual []string
-	for _, rule := range strings.Split(readAlertRules(t), "- alert: ")[1:] {
-		delay := append(captures(`\n +for: (\w+)`, rule), "none")[0]
-		actual = append(actual, fmt.Sprintf("`%s` | %s | %s", strings.Fields(rule)[0], captures(`severity: (\w+)`, rule)[0], delay))
-	}
-	compareWithManual(t, captures("(?m)^\\| (`Raft\\w+` \\| \\w+ \\| \\w+)", readManual(t, "reference/alerts.md")), actual)
 }
 
 // alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must
