@@ -62,6 +62,11 @@ import (
 // election overwrites the other side. The other members get ten election timeouts to elect one of
 // themselves. But one that has seen no leader since its start, or was recovered at about the same
 // time, votes for the recovered server at once.
+//
+// Servers that were recovered with different configurations can't merge once both have accepted
+// writes. If the transport carries no cluster IDs, two survivors with one peers.json elect nobody
+// if one of them reads that file at each start. If it lacks pre-votes too, the longest log need not
+// win, and a member of a recovered cluster that was off during several partitions can stay out.
 
 // isRecoveredBetween reports whether a recovery lies between an entry and a later term. Nothing
 // else raises the term by as much as recoveryTermJump.

@@ -14,6 +14,11 @@ import (
 // groups together have a limit for the memory of their logs, and one for the time of their replay.
 // Within it any group may use what the others leave. Beyond it each gets an equal share. A group
 // sees its share at its next periodic check, so the logs exceed it by what is written until then.
+//
+// A host allows one entry for each 16 bytes of MemoryBudget, stopped groups included, and a replay
+// of ten seconds on each core. A group still waits until its replay takes four times as long as its
+// snapshot. No proposal waits for these limits, so a host can overshoot them by the writes of two
+// SnapshotInterval.
 
 // positionBytes is the most memory that the shared log needs for the position of an entry.
 const positionBytes = 16

@@ -11,6 +11,12 @@ import (
 )
 
 // This file chooses the groups on which a host's readiness depends.
+//
+// An empty host is ready after two Silence in which no leader has called it as a voter. A group
+// does not make the host unready if its FSM merely lags, or if it has removed this host. Nor does a
+// group that is still being bootstrapped or joined, unless that began within two Silence of the
+// host's start, the group's leader already counts on this host, or the host has restarted since and
+// has no other group.
 
 // groupsRequiredForReadiness returns the groups that must be able to serve before this host is
 // ready. These are the groups that it stores, apart from those that have removed it, and those that

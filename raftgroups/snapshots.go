@@ -9,6 +9,8 @@ import (
 )
 
 // This file looks after the files that the next start of each running group needs.
+//
+// Groups take turns to replace a lost snapshot, and overlap only if all would need over 90 s.
 
 // groupCheckInterval is the time between two checks of all groups. It is longer than for a single
 // server, because each group costs a few system calls.

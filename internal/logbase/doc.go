@@ -77,6 +77,35 @@
 // A server that goes on drops the other strays; see [Facts.After]. Two judgements are the caller's,
 // since they need no record: a start takes a snapshot from a term above its own for damaged, and a
 // DurableFSM skips a restore that it does not need (R27).
+// # Limits
 //
-// A replay of the log begins further back than a start, with the snapshot that [Oldest] chooses.
+// With NoSnapshotRestoreOnStart the node can't see the FSM's state, and may go on with a wrong one:
+//
+//   - Restore has failed halfway, and the store omits the refused snapshot from its list.
+//   - The server has stopped before it restored a received snapshot, and its stable store refuses
+//     added keys, or its snapshot store reuses IDs.
+//   - A recovery was killed after it had restored an older snapshot, and was not repeated.
+//   - The recovered log ends below the index of the FSM's state, as after a failed restore. An FSM
+//     that skips entries up to its own index then skips new writes.
+//   - A former member returns with writes that a recovery gave up, and restarts before the leader's
+//     snapshot arrives, with a stable store that refuses added keys.
+//
+// The start fails if such a server has stopped during its first restore and can't use that
+// snapshot, or has crashed just after the FSM refused a backup. If a restore was rolled back while
+// the server was taking a snapshot, the next start restores the FSM despite the setting, unless the
+// server has since applied an entry and taken another snapshot.
+//
+// A custom snapshot store can't delete a stray. If it drops old snapshots in Close, strays can push
+// out the last good one, and the next start fails. That ordinarily takes several refusals by the
+// FSM. If the store also holds the backup of a failed restore, one refusal is enough, and so is one
+// failed Persist if it retains two snapshots. A leader stops if it must return to its previous
+// snapshot, and a store that retains only one has just dropped that. A group can load the backup of
+// a failed restore at its next start, if Close and List both fail just as its leader loses power.
+//
+// Such a store also keeps a snapshot whose Persist has failed. The record passes over it, but it
+// counts as complete after a kill, or after any restart if the stable store refuses added keys. A
+// recovery uses it if the store has dropped the complete ones. If nothing was applied since the
+// last complete snapshot, only their IDs tell the two apart. A store that gives both the same ID
+// overwrites the complete one, as with hashicorp/raft. If a store has changed the complete one's
+// ID, the server no longer trusts that either, and attempts a new snapshot if it has no other.
 package logbase

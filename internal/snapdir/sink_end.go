@@ -32,6 +32,10 @@ import (
 //
 // If Persist itself writes after its Close, a wrapper may hide that data in a block of the usual size.
 // That goes unnoticed.
+//
+// A late write counts as a repetition if it repeats the last write and has at most 64 bytes, if it
+// repeats one of the last eight writes and has 4 to 64 bytes, or if it repeats the snapshot's last
+// four bytes. Zero bytes count only if they repeat the last write.
 
 var (
 	ErrSinkEnded     = errors.New("snapshot sink is closed")
