@@ -13,6 +13,9 @@ import (
 
 // This file keeps credentials from crossing the network in the clear because somebody has typed
 // http:// for https://.
+//
+// Before raftctl sends a token or a password to such a URL, it asks for metrics once without them.
+// It gives up if the port speaks only TLS, or redirects to the same URL with https://.
 
 // checkPlain returns an error if a request to target would carry credentials without TLS, unless the
 // server has shown that it means to speak plain HTTP.

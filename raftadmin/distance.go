@@ -14,6 +14,11 @@ import (
 
 // This file extends the waits for a status when servers are far away. Only a measured round trip
 // does so, and not a raised timeout, so a silent server delays a report on nearby ones no further.
+//
+// The wait grows with the longest round trip to a live server, up to round trips of a second. A
+// host that has described its first 50 groups gets ten seconds for each further 500. By URL, the
+// whole report must arrive within 35 s. A status can also take longer than two seconds if the URL
+// of a missing member accepts the connection, and then is slow.
 
 const (
 	// clientTrips is how many round trips raftctl needs for a report. It makes three requests in a

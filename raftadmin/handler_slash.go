@@ -9,6 +9,10 @@ import (
 // This file handles a slash after the name of a route. A handler does not know where it is mounted,
 // so it takes any path that ends in a slash for that of the status page. But a probe or a script
 // would take the page's 200 for success.
+//
+// So ready/ answers as ready does, and a protected route with a trailing slash gets 404. A client
+// that asks for HTML, as a browser does, gets the status page there instead, and so does any client
+// if the router's Request.Pattern shows that the handler is mounted there.
 
 // correctSlash returns the request to serve in place of r, or false if it has refused r. It turns a
 // probe's ready/ into ready. A protected route with a slash is refused rather than served, because

@@ -19,8 +19,9 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file checks the promises that docs/reference/raftstate.md makes about timers and keys, in
-// random histories. Virtual time is the true time, and each server has a wall clock of its own.
+// This file checks the promises that docs/reference/raftstate.md and timer_due.go make about timers
+// and keys, in random histories. Virtual time is the true time, and each server has a wall clock of
+// its own.
 
 var clockHistories = flag.Int("clocks", 6, "the number of histories in TestRandomClocks")
 

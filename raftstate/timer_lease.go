@@ -13,6 +13,11 @@ import "time"
 // step at most, and nobody has to detect it. The count is replicated, so no election or restart
 // undoes a step. Each wait is measured on one monotonic clock, and the waits do not overlap, so
 // together they last at least as long as the lease.
+//
+// A lease that runs out takes five entries, or about one for every ten minutes if it is long. A
+// leader commits 256 steps in a round trip, so beside 100,000 dead leases at 50 ms, another one of
+// 10 s ends after 73 s. A server that restarts begins the current wait again, so a silent holder
+// keeps its lease while all servers restart more often than its steps come.
 
 const (
 	// maxLeaseStep limits the time that a lease gains when a server restarts and begins a wait again.

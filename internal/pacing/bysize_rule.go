@@ -11,6 +11,25 @@ import (
 // The measure is a quarter of the last snapshot, so a server writes about four bytes of snapshots
 // for a byte of log, whatever the size of its state. The dissertation suggests a multiple of the
 // snapshot, but replaying a log is slower than restoring a snapshot of the same size.
+//
+// Once the log has grown by the threshold of entries, a snapshot is due at the next check if one of
+// these holds:
+//
+//   - The log has grown by a quarter of the last snapshot's size. An entry counts as its command
+//     plus 64 bytes.
+//   - A start would replay for long: the FSM has spent over ten seconds on applying since the
+//     snapshot, and over four times what the last snapshot since the start took. This does not
+//     apply to a DurableFSM.
+//   - The snapshot is over six hours old, also across restarts, because the state may have shrunk.
+//   - There is no room for a longer log.
+//
+// Large commands need not reach the counts: the snapshot's whole size is enough, or ShortLog (64
+// MiB with raftnode) beside a smaller snapshot.
+//
+// The longer log must leave room for the next snapshot, and for a temporary copy as large; an older
+// snapshot counts as room for one. Otherwise the counts decide. Shortening the log may need a
+// snapshot, so if another program fills the disk at once, it stays low until an operator frees
+// space.
 
 // A SnapshotRule has the limits within which bytes decide. The zero value stands for none.
 type SnapshotRule struct {
