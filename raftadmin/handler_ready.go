@@ -15,6 +15,10 @@ import (
 
 // readyTimeout returns the limit of a readiness check. By default it is just under a second, after
 // which most readiness probes give up. It grows in proportion to a raised HeartbeatTimeout.
+//
+// A healthy but distant follower can miss the limit when it opens another connection to the leader,
+// and after a change of leader. At round trips near 350 ms, other reads can also delay the check
+// too long.
 func readyTimeout(r *raft.Raft) time.Duration {
 	usual := raft.DefaultConfig().HeartbeatTimeout
 	if r.Status().Group != "" {

@@ -108,4 +108,12 @@
 // last complete snapshot, only their IDs tell the two apart. A store that gives both the same ID
 // overwrites the complete one, as with hashicorp/raft. If a store has changed the complete one's
 // ID, the server no longer trusts that either, and attempts a new snapshot if it has no other.
+//
+// A store may rename or merge a snapshot if its index and term stay the same. While it does so,
+// List must fail rather than omit the snapshot, or a start may go on without it. The node repeats a
+// failing call for 2.5 seconds, and applies no entries while a snapshot from the leader is listed
+// but does not open. The first reader that it opens for such a snapshot goes to FSM.Restore.
+// Closing that reader may delete the snapshot only if List then shows the FSM's live state. With a
+// store that lists only that state, a restore fails while the stable store can't be written. If the
+// received snapshot has filled the disk, the operator must add space or delete that snapshot.
 package logbase

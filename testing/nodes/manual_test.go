@@ -7,20 +7,15 @@ import (
 	"crypto/subtle"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log"
-	"math/rand/v2"
 	"net/http"
 	"os"
-	"os/signal"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
-	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file has the manual's fragments of Go, which are only compiled.
@@ -72,18 +67,6 @@ func _(config *raftnode.Config) {
 	log.Fatal(server.ListenAndServeTLS("", ""))
 }
 
-// docs/guides/deployment.md
-func _(node *raftnode.Node) {
-	stop, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	select {
-	case <-stop.Done():
-	case <-node.Done():
-	}
-	if err := errors.Join(node.Err(), node.Shutdown(context.Background())); err != nil {
-		log.Fatal(err)
-	}
-}
-
 // docs/guides/groups.md
 func _(ctx context.Context, fsm raft.FSM, command []byte, secret string) (any, uint64, error) {
 	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "a.example.com:7000", Secret: secret})
@@ -123,23 +106,6 @@ func _(ctx context.Context, node *raftnode.Node, fsm *atomic.Int64, notify func(
 		if err := node.WaitApplied(ctx, seen+1); err != nil {
 			return err
 		}
-	}
-}
-
-// docs/guides/state-machines.md
-func _(opts *rafttest.SimulateOptions) {
-	var job atomic.Uint64
-	opts.Hooks.Wrote = func(op *rafttest.Operation, _ *raft.Raft) error {
-		if id, ok := op.Result.(uint64); ok {
-			job.Store(id)
-		}
-		return nil
-	}
-	opts.Command = func(rng *rand.Rand, _ int) []byte {
-		if rng.IntN(2) == 0 {
-			return []byte("take")
-		}
-		return fmt.Appendf(nil, "finish %d", job.Load())
 	}
 }
 
