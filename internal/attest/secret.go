@@ -20,6 +20,10 @@ import (
 // certificate authority's key, with which each holder signs a certificate for itself. Such a
 // certificate names no server, since its holder could sign any name. docs/internals/formats.md has
 // the derivation, which must never change.
+//
+// GODEBUG=tlsauth=no256ecc and tlsauth=pq ban Ed25519, and also the P-256 keys of
+// docs/guides/certificates.md. A service needs certificates with other keys then: no256ecc allows
+// P-384, P-521, RSA and ML-DSA, and pq allows only ML-DSA.
 
 // MakeSecret is the command that prints a new secret.
 const MakeSecret = "openssl rand -hex 32"
