@@ -36,8 +36,9 @@
 // unapplied entries and 64 KiB in its FSM, or one entry each, which adds up if thousands are
 // blocked.
 //
-// Groups use the size-based snapshots of docs/reference/settings.md, with SnapshotThreshold 1,024,
-// TrailingLogs 256, and 16 MiB in place of 64. After a restart, those that are due are spread over
+// Groups use the size-based snapshots of docs/reference/settings.md, with SnapshotThreshold 1,024
+// and TrailingLogs 256. Large commands need not reach those counts: a log as large as the snapshot,
+// and of at least 16 MiB, is enough. After a restart, the snapshots that are due are spread over
 // one SnapshotInterval. The counts alone decide if Tune changes them, or while the disk lacks room
 // for two of the largest snapshots and three times the live log, or does not report its space.
 //

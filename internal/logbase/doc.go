@@ -77,6 +77,9 @@
 // A server that goes on drops the other strays; see [Facts.After]. Two judgements are the caller's,
 // since they need no record: a start takes a snapshot from a term above its own for damaged, and a
 // DurableFSM skips a restore that it does not need (R27).
+//
+// A replay of the log begins further back than a start, with the snapshot that [Oldest] chooses.
+//
 // # Limits
 //
 // With NoSnapshotRestoreOnStart the node can't see the FSM's state, and may go on with a wrong one:
@@ -99,15 +102,21 @@
 // out the last good one, and the next start fails. That ordinarily takes several refusals by the
 // FSM. If the store also holds the backup of a failed restore, one refusal is enough, and so is one
 // failed Persist if it retains two snapshots. A leader stops if it must return to its previous
-// snapshot, and a store that retains only one has just dropped that. A group can load the backup of
-// a failed restore at its next start, if Close and List both fail just as its leader loses power.
+// snapshot, and a store that retains only one has just dropped that. A restart then brings back all
+// writes. A group can load the backup of a failed restore at its next start, if Close and List both
+// fail just as its leader loses power.
 //
 // Such a store also keeps a snapshot whose Persist has failed. The record passes over it, but it
 // counts as complete after a kill, or after any restart if the stable store refuses added keys. A
 // recovery uses it if the store has dropped the complete ones. If nothing was applied since the
 // last complete snapshot, only their IDs tell the two apart. A store that gives both the same ID
 // overwrites the complete one, as with hashicorp/raft. If a store has changed the complete one's
-// ID, the server no longer trusts that either, and attempts a new snapshot if it has no other.
+// ID, the server no longer trusts that either, and attempts a new snapshot if it has no other. It
+// takes a complete one for gone only if List omits it, and Open returns fs.ErrNotExist.
+//
+// The included stores remove a snapshot whose Persist has closed its sink and then failed. If the
+// process is killed before that, the next start still uses the snapshot if the log lacks its
+// entries, or with NoSnapshotRestoreOnStart.
 //
 // A store may rename or merge a snapshot if its index and term stay the same. While it does so,
 // List must fail rather than omit the snapshot, or a start may go on without it. The node repeats a
