@@ -1,6 +1,7 @@
 package raftgroups
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -40,6 +41,34 @@ func TestMemberships(t *testing.T) {
 		}
 		if _, err := fresh.Memberships(c.Context(), "c"); err == nil {
 			c.Error("Memberships accepted a list with only the host's own address")
+		}
+	})
+}
+
+// A host with a new disk learns which groups exist, even those of which it is no member.
+func TestFoundedGroups(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start(abc...)
+		c.open("a", "unfounded", "a", "absent")
+		fresh := c.hosts["c"]
+		if got, err := fresh.FoundedGroups(c.Context(), "a", "b"); err != nil || len(got) > 0 {
+			c.Errorf("before a bootstrap: %q, %v", got, err)
+		}
+
+		want := c.found(2, "a", "b")
+		if got, err := fresh.FoundedGroups(c.Context(), "a"); err != nil || !slices.Equal(got, want) {
+			c.Errorf("the groups are %q, want %q; %v", got, want, err)
+		}
+
+		c.kill("b")
+		got, err := fresh.FoundedGroups(c.Context(), "a")
+		if err == nil || !strings.Contains(err.Error(), "groups may be missing: ") || !slices.Equal(got, want) {
+			c.Errorf("without b: %q, %v", got, err)
+		}
+
+		c.kill("c")
+		if _, err := fresh.FoundedGroups(c.Context(), "a"); !errors.Is(err, ErrClosed) {
+			c.Errorf("on a closed host: %v, want %v", err, ErrClosed)
 		}
 	})
 }
