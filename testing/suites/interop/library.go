@@ -39,7 +39,7 @@ func build(ctx context.Context, peers, dir string, names []string, race bool) (m
 		if err != nil {
 			return nil, err
 		}
-		binary, err := program.Build(ctx, source, filepath.Join(dir, "node-"+name), race && strings.HasPrefix(name, ours), flags...)
+		binary, err := program.Build(ctx, source, filepath.Join(dir, "node-"+name), race && name == ours, flags...)
 		if err != nil {
 			return nil, err
 		}

@@ -24,7 +24,7 @@ type cuttable struct {
 
 var errCut = errors.New("the test has cut the link to this server")
 
-func (c *cuttable) listen(addr string) (t Transport, err error) {
+func (c *cuttable) listen(addr string) (_ *raft.NetworkTransport, err error) {
 	if c.Listener, err = net.Listen("tcp", addr); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 type disk struct {
 	store Store
 	snaps raft.SnapshotStore
-	trans Transport
+	trans *raft.NetworkTransport
 }
 
 // The settings of transports over TCP.
@@ -26,7 +26,7 @@ const (
 	transportTimeout = 5 * time.Second
 )
 
-func openDisk(o options, lib Library) (*disk, error) {
+func openDisk(o options, lib Library, network *cuttable) (*disk, error) {
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -38,12 +38,12 @@ func openDisk(o options, lib Library) (*disk, error) {
 	if err != nil {
 		return nil, fmt.Errorf("snapshots: %w", err)
 	}
-	if lib.Listen == nil {
-		lib.Listen = func(addr string) (Transport, error) {
-			return raft.NewTCPTransport(addr, nil, maxPool, transportTimeout, os.Stderr)
-		}
+	var trans *raft.NetworkTransport
+	if o.cuttable {
+		trans, err = network.listen(o.addr)
+	} else {
+		trans, err = raft.NewTCPTransport(o.addr, nil, maxPool, transportTimeout, os.Stderr)
 	}
-	trans, err := lib.Listen(o.addr)
 	if err != nil {
 		return nil, fmt.Errorf("transport: %w", err)
 	}

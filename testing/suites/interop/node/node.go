@@ -28,19 +28,11 @@ type Store interface {
 	raft.StableStore
 }
 
-// Transport is a transport that can be closed.
-type Transport interface {
-	raft.Transport
-	raft.WithClose
-}
-
 // Library holds the functions that differ between Raft libraries. Each main package fills it
 // in for the library that it is built with.
 type Library struct {
 	// Open opens the store in the file at path.
 	Open func(path string) (Store, error)
-	// Listen opens the transport. If Listen is nil, the node uses the TCP transport.
-	Listen func(addr string) (Transport, error)
 	// DisablePreVote sets PreVoteDisabled; nil if the library has no pre-vote.
 	DisablePreVote func(*raft.Config)
 	// Configure sets any options that are specific to the library being built. It may be nil.
@@ -127,10 +119,7 @@ func parseFlags(lib Library) options {
 func run(lib Library) error {
 	o := parseFlags(lib)
 	network := new(cuttable)
-	if o.cuttable {
-		lib.Listen = network.listen
-	}
-	d, err := openDisk(o, lib)
+	d, err := openDisk(o, lib, network)
 	if err != nil {
 		return err
 	}
