@@ -23,7 +23,7 @@ import (
 )
 
 // This file tests the handlers behind hand-written wrappers that have the habits of common routers
-// and middleware. testing/stacks has the real ones.
+// and middleware.
 
 // soleServer returns the Handler of a cluster of one, whose backup has several gzip members.
 func soleServer(t *testing.T, snapshots raft.SnapshotStore) (*Handler, *raftnode.Node) {
