@@ -293,3 +293,15 @@ func TestRefilledHostMakesAQuorum(t *testing.T) {
 		c.write("c", time.Minute, groups...)
 	})
 }
+
+// A joining host may come to lead before it has seen that it is a voter.
+func TestJoinerThatLeadsHasJoined(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.found(1, abc...)[0]
+		c.start("d")
+		c.join("d", group, "a")
+		c.await("d votes", time.Minute, func() bool { return c.member("d", group).Voter })
+		c.lead("d", group)
+		must(c, c.waitJoined("d", group, time.Minute))
+	})
+}

@@ -20,7 +20,7 @@ func TestDamagedSnapshotNamesItsRemedy(t *testing.T) {
 		_, err = f.WriteAt([]byte{1}, 0)
 		must(c, errors.Join(err, f.Close()))
 
-		if _, err := m.Open(group, new(counter)); !errors.As(err, new(*DamagedReplicaError)) || len(m.Status().Damaged) != 1 {
+		if _, err := m.Open(group, new(counter)); !errors.As(err, new(*DamagedReplicaError)) || !errors.Is(err, errDamagedSnapshot) || len(m.Status().Damaged) != 1 {
 			c.Fatalf("Open: %v; %+v", err, m.Status())
 		}
 		must(c, m.Remove(group))

@@ -122,6 +122,15 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	}
 }
 
+func TestErrorBeforeEmptyingKeepsTheEntries(t *testing.T) {
+	s := storeOf(t, open(t, "d", small(crashtest.NewDisk())), "g")
+	must(t, add(s, 10))
+	refusal := errors.New("refused")
+	s.BeforeEmptying = func(uint64) error { return refusal }
+	wantErr(t, s.DeleteRange(1, 1), refusal)
+	checkLog(t, s, 1)
+}
+
 // start runs call in a goroutine, and returns once the call has finished or is blocked on a flush.
 // The returned function reports whether the call has finished.
 func start(t *testing.T, call func() error) (isDone func() bool) {
