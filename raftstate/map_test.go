@@ -1,9 +1,11 @@
 package raftstate
 
 import (
+	"fmt"
 	"iter"
 	"maps"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -119,4 +121,29 @@ func TestTinyMapIsDeeplyEqualAfterRestore(t *testing.T) {
 	original.published.Store(&view[bank]{State: bank{Lists: lists}})
 	must(t, restored.restore(original.snapshot()))
 	same(t, restored.published.Load().State.Lists, lists)
+}
+
+func TestMapFreesDeletedKeys(t *testing.T) {
+	heap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	const keys, size = 16000, 1000
+	key := func(i int) string { return fmt.Sprintf("%0*d", size, i) }
+	var m Map[string, int]
+	before := heap()
+	for i := range keys {
+		m.Set(key(i), i)
+	}
+	for i := range keys {
+		if i%16 != 5 {
+			m.Delete(key(i))
+		}
+	}
+	if used := heap() - before; used > 4*size*m.Len() {
+		t.Errorf("each remaining key of %d bytes takes %d", size, used/m.Len())
+	}
 }
