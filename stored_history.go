@@ -141,8 +141,8 @@ func checkContinues(log *raftLog, oldest entryID, cluster string, backup private
 }
 
 // afterLastGap hides the entries before a gap in a log. hashicorp/raft leaves one when it installs a
-// snapshot, and the entries before it may never have been committed. If those reach up to the
-// snapshot, only their lower term shows that. The search itself judges the newest snapshot.
+// snapshot, and the entries before it may never have been committed. It also hides those that an
+// older snapshot contradicts by its term. The search itself judges the newest snapshot.
 func afterLastGap(logs LogStore, snaps SnapshotStore) LogStore {
 	first, firstErr := logs.FirstIndex()
 	last, lastErr := logs.LastIndex()
