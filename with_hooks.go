@@ -19,7 +19,7 @@ func init() {
 func (h hooks) WatchCondition(c health.Conditions, cause func() error) { h.r.watched.add(c, cause) }
 func (h hooks) Totals() *metrics.Totals                                { return h.r.ownTotals() }
 func (h hooks) ShortenLog()                                            { h.r.sendToMainLoop(shortenLogEvent{}) }
-func (h hooks) LeadAlone(isUnreachable bool)                           { h.r.sendToMainLoop(leadAloneEvent{isUnreachable}) }
+func (h hooks) LeadAlone()                                             { h.r.sendToMainLoop(leadAloneEvent{}) }
 func (h hooks) StopAndAnswer(ctx context.Context, cause error)         { h.r.stopAndAnswer(ctx, cause) }
 func (h hooks) AttachService(service private.Service)                  { h.r.service.Store(&service) }
 func (h hooks) NextRefusal() <-chan struct{}                           { return h.r.refusals.Next() }

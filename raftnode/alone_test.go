@@ -1,11 +1,15 @@
 package raftnode_test
 
 import (
+	"context"
+	"io"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -21,31 +25,29 @@ func TestServerWithoutAnAddressLeadsAtOnce(t *testing.T) {
 	}
 }
 
-// A server that others can reach may be about to join their cluster, until it has commands of its own.
-func TestReachableServerLeadsAtOnceOnlyWithCommands(t *testing.T) {
+// A server ran alone when its disk was copied, and its cluster has grown since. If it led at once on
+// that copy, it would take a write that the cluster never gets.
+func TestOldDiskOfAGrownClusterWaitsForTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		for _, tt := range []struct {
-			start         string
-			waits, writes bool
-		}{
-			{"the first start", true, false},
-			{"a restart without commands", true, true},
-			{"a restart with commands", false, false},
-			{"a restart after a run without commands", false, false},
-		} {
-			_, trans := raft.NewInmemTransport("a")
-			began := time.Now()
-			node := open(t, raftnode.Config{Dir: dir, Transport: trans, Raft: raft.DefaultConfig()})
-			_, err := node.ReadIndex(t.Context())
-			must(t, err)
-			if took := time.Since(began); took >= raft.DefaultConfig().HeartbeatTimeout != tt.waits {
-				t.Errorf("%s: the server leads after %v", tt.start, took)
-			}
-			if tt.writes {
-				propose(t, node, "x")
-			}
-			stop(t, node)
+		network, dir, image := simnet.New(), t.TempDir(), t.TempDir()
+		all := []string{"a", "b", "c"}
+		start := func(id, dir string, join ...string) *raftnode.Node {
+			trans := raft.NewNetworkTransport(network.Listen(id), 1, time.Minute, io.Discard)
+			return open(t, raftnode.Config{Dir: dir, ID: id, Transport: trans, Join: join, Raft: raft.DefaultConfig()})
+		}
+		a := start("a", dir)
+		propose(t, a, "alone")
+		stop(t, a)
+		must(t, os.CopyFS(image, os.DirFS(dir)))
+		a, b, _ := start("a", dir, all...), start("b", t.TempDir(), all...), start("c", t.TempDir(), all...)
+		time.Sleep(time.Minute)
+		stop(t, a)
+		propose(t, b, "without a")
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, _, err := start("a", image).Propose(ctx, []byte("lost")); err == nil {
+			t.Error("the old disk has acknowledged a write")
 		}
 	})
 }

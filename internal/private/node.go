@@ -25,9 +25,9 @@ type Node interface {
 	// Totals returns the node's counters and histograms, or nil for a zero Raft.
 	Totals() *metrics.Totals
 
-	// LeadAlone makes a node that is the only voter campaign without waiting for a leader, if it would
-	// follow none anyway. isUnreachable says that no server can connect to it.
-	LeadAlone(isUnreachable bool)
+	// LeadAlone tells the node that no server can connect to it. If it is the only voter, it then
+	// campaigns without waiting for a leader.
+	LeadAlone()
 
 	// ShortenLog makes the node look at its vfs.SharedDisk again, and delete the log entries that
 	// it may no longer keep. It returns once the node has received the request.
