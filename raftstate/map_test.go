@@ -133,10 +133,10 @@ func TestMapFreesDeletedKeys(t *testing.T) {
 	}
 	const keys, size = 16000, 1000
 	key := func(i int) string { return fmt.Sprintf("%0*d", size, i) }
-	var m Map[string, int]
+	var m Map[string, bool]
 	before := heap()
 	for i := range keys {
-		m.Set(key(i), i)
+		m.Set(key(i), true)
 	}
 	for i := range keys {
 		if i%16 != 5 {
