@@ -12,7 +12,7 @@ import (
 // the same files without damage.
 func TestReleasedSeals(t *testing.T) {
 	for layout, file := range map[string]string{"bolt": "raft.db", "lmdb": "mdb/data.mdb"} {
-		for _, release := range []string{"55ead08", "bfce0d3", "e9e39b8c", "2b868692", "fa1ddede", "6bccaf3d", "1cc4b48c", "0ae48794", "548126e8", "a27fec1b", "acf286bb", "7bf4bc29", "660324ff", "5f4a98c2", "77a3eb7d", "9a1a688e", "eac8e375", "23635869", "b0dcfe0c"} {
+		for _, release := range releases[1:] { // release 1 has no seals
 			t.Run(release+"-"+layout, func(t *testing.T) {
 				if layouts[layout] == nil {
 					t.Skip("built without", layout)
