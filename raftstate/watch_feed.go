@@ -25,7 +25,8 @@ type feed[S any, K cmp.Ordered, V any] struct {
 	stateCodec *codec
 	offset     uintptr // The position of the Map in the state.
 
-	advancing sync.Mutex // It orders the calls of advance, which compares without mu.
+	advancing sync.Mutex // It orders the calls of advance, which compares without mu, and guards picks.
+	picks     map[unsafe.Pointer]*pick[S, K, V]
 
 	mu       sync.Mutex
 	newest   *round[K, V]
@@ -39,7 +40,7 @@ type feed[S any, K cmp.Ordered, V any] struct {
 }
 
 func newFeed[S any, K cmp.Ordered, V any](stateCodec *codec, offset uintptr) *feed[S, K, V] {
-	f := &feed[S, K, V]{stateCodec: stateCodec, offset: offset}
+	f := &feed[S, K, V]{stateCodec: stateCodec, offset: offset, picks: map[unsafe.Pointer]*pick[S, K, V]{}}
 	f.running, f.stop = context.WithCancel(context.Background())
 	return f
 }
@@ -73,14 +74,18 @@ func (f *feed[S, K, V]) advance(v *view[S], index uint64) {
 		next.index, next.previousView = max(index, previous.index), previous.view
 		next.changes = slices.Collect(rows.differences(&previous.rows, btree.Range[K]{}))
 	}
+	hasStrayed := f.checkPicks(v.State)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.newest, f.state = next, &v.State
 	f.watchers.wakeFor(next.changes, previous)
+	if hasStrayed {
+		f.watchers.signalAll()
+	}
 }
 
-// add adds a watcher, and returns its first update, with the state that this reflects.
-func (f *feed[S, K, V]) add(w *watcher[K, V]) (Update[S, K, V], *S) {
+// add adds a watcher, and returns its first update.
+func (f *feed[S, K, V]) add(w *watcher[K, V]) Update[S, K, V] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.numAdded++
@@ -97,7 +102,7 @@ func (f *feed[S, K, V]) add(w *watcher[K, V]) (Update[S, K, V], *S) {
 				return
 			}
 		}
-	}, f.copierOf(f.state)}, f.state
+	}, f.copierOf(f.state)}
 }
 
 func (f *feed[S, K, V]) copierOf(state *S) func() S {
@@ -111,24 +116,23 @@ func (f *feed[S, K, V]) remove(w *watcher[K, V]) {
 	f.watchers = f.watchers.without(w)
 }
 
-// take returns the next update of a watcher that a change has woken, with the state that it
-// reflects. The state is nil, and there is no update, if the changes have cancelled each other.
-func (f *feed[S, K, V]) take(w *watcher[K, V]) (Update[S, K, V], *S) {
+// take returns a watcher's next update. There is none if its changes have cancelled each other.
+func (f *feed[S, K, V]) take(w *watcher[K, V]) (_ Update[S, K, V], hasChanges bool) {
 	f.mu.Lock()
 	seen, newest, state := w.seen, f.newest, f.state
 	w.seen = nil
 	f.mu.Unlock()
-	changes, c := newest.changesSince(seen, w.keys), newest.rows.codec()
-	if len(changes) == 0 {
-		return Update[S, K, V]{}, nil
+	if seen == nil { // Another watcher's pick has strayed.
+		return Update[S, K, V]{}, false
 	}
+	changes, c := newest.changesSince(seen, w.keys), newest.rows.codec()
 	return Update[S, K, V]{newest.index, func(yield func(Change[K, V]) bool) {
 		for _, d := range changes {
 			if !yield(changeOf(c, d)) {
 				return
 			}
 		}
-	}, f.copierOf(state)}, state
+	}, f.copierOf(state)}, len(changes) > 0
 }
 
 // changesSince returns the changes in a range since an earlier round.

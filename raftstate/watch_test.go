@@ -255,12 +255,7 @@ type (
 	switchTo struct{ Live uint8 }
 )
 
-// Apply also changes the first table, so that its watchers get an update.
-func (c switchTo) Apply(s *tables, _ *Tx) (struct{}, error) {
-	s.Live = c.Live
-	s.Rows[0].Set(0, int64(c.Live))
-	return struct{}{}, nil
-}
+func (c switchTo) Apply(s *tables, _ *Tx) (struct{}, error) { s.Live = c.Live; return struct{}{}, nil }
 
 func TestWatchFailsIfItsFunctionPicksAnotherMap(t *testing.T) {
 	live := func(s *tables) *Map[int64, int64] { return &s.Rows[s.Live] }
