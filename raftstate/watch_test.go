@@ -258,9 +258,13 @@ type (
 func (c switchTo) Apply(s *tables, _ *Tx) (struct{}, error) { s.Live = c.Live; return struct{}{}, nil }
 
 func TestWatchFailsIfItsFunctionPicksAnotherMap(t *testing.T) {
-	live := func(s *tables) *Map[int64, int64] { return &s.Rows[s.Live] }
+	var picks [2]func(*tables) *Map[int64, int64] // They share their code, and differ only in a variable.
+	for i := range uint8(2) {
+		picks[i] = func(s *tables) *Map[int64, int64] { return &s.Rows[i*s.Live] }
+	}
+	first, live := picks[0], picks[1]
 	runCluster(t, New[tables]("tables", Commands{"switch": switchTo{}}), 1, func(t *testing.T, c *cluster[tables]) {
-		steady := c.endOfWatch(0, func(s *tables) *Map[int64, int64] { return &s.Rows[0] })
+		steady := c.endOfWatch(0, first)
 		for _, other := range []uint8{1, 2} { // With 2 the function panics.
 			mustCall(c, 0, switchTo{0})
 			running := c.endOfWatch(0, live)
