@@ -13,6 +13,10 @@ func TestAgainstMap(t *testing.T) {
 	var tree, old Tree[int, int]
 	model, oldModel := map[int]*int{}, map[int]*int{}
 	for i := range 30000 {
+		if dropped := tree; rng.IntN(3) == 0 { // A dry run takes the journal's next slot.
+			dropped.Set(rng.IntN(1500), &i)
+			dropped.Len()
+		}
 		deletions := []int{1, 5, 10}[i/5000%3] // The share of deletions, in tenths.
 		if key := rng.IntN(1500); rng.IntN(10) < deletions {
 			tree.Set(key, nil)
