@@ -38,7 +38,7 @@ func TestSelection(t *testing.T) {
 		selection
 		want string
 	}{
-		{selection{run: "^processes/wal/c1$", peers: "etcd,ours,limit"}, "processes/wal/c1 [limit etcd+wal ours+wal]"},
+		{selection{run: "^processes/wal/c1$", peers: "etcd,ours,limit"}, "processes/wal/c1 [limit etcd+wal ours+wal ours+wal+secret]"},
 		{selection{run: "^write/wal/c1$", peers: "ours+wal,old+wal", checkouts: []string{"old"}}, "write/wal/c1 [ours+wal old+wal]"},
 		{selection{run: "^groups/write/g100", peers: "dragonboat+pebble", skip: "g1000/dragonboat"}, "groups/write/g100 [dragonboat+pebble]"},
 		{selection{run: "^kill$", peers: "etcd"}, "no case"},
