@@ -40,6 +40,7 @@ const (
 	bootedElsewhere   event = "boot of a discarded machine at another address"
 	twinExamined      event = "search that reaches a discarded machine"
 	twinMistaken      event = "machine that counts at an address that was listed for its twin"
+	twinUnseated      event = "AddVoter that takes a seat back from a discarded machine"
 	forkExcused       event = "fork that hashicorp/raft has too"
 	twinsParted       event = "partition between a member and its discarded machine"
 	joinerReset       event = "start without JoinCluster of an empty second voter"
@@ -74,7 +75,7 @@ type twins struct {
 
 	// holders leads from an address to the *drive for which it was last put into a configuration.
 	holders     sync.Map
-	hasMistaken atomic.Bool // twinMistaken has happened
+	hasMistaken atomic.Bool // twinMistaken or twinUnseated has happened
 
 	// earlyVoter is the last machine for which AddVoter was called while JoinCluster still kept it
 	// empty.
@@ -156,9 +157,9 @@ func (w *twins) recruitsSuccessor(c *call) bool {
 	return !c.to.drive.lastEntry().reaches(origin) && !c.from.drive.lastEntry().reaches(origin) && c.from.addressOf(c.to.id) == c.to.addr
 }
 
-// excuseFork withdraws the failures of a history that has forked after twinMistaken. hashicorp/raft
-// also counts whoever answers at a listed address, so to both libraries that is a voter that has
-// started on an old copy of its files.
+// excuseFork withdraws the failures of a history that has forked after twinMistaken or twinUnseated.
+// hashicorp/raft also counts whoever answers at a listed address, so to both libraries that is a voter
+// that has started on an old copy of its files.
 func (w *twins) excuseFork(isDisputed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -362,6 +363,11 @@ func (w *twins) enlist() {
 		case listed != "" && listed != srv.addr:
 			if isJoining && srv.id != readReplica {
 				w.earlyVoter = srv
+			}
+			// If a discarded machine has asked for the seat and got it, this gives an ID to a running
+			// machine without a removal. Both may then count, as the manual says.
+			if intruder, ok := w.intruders.Load(listed); ok && intruder != srv.drive && !w.hasMistaken.Swap(true) {
+				w.note(twinUnseated, srv, "from", listed)
 			}
 			w.change(readdressed, srv, leader.seat(srv))
 		case listed == "" && w.oneIn(2):
