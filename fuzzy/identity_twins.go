@@ -405,6 +405,9 @@ func (w *twins) swap() {
 	a.addr, b.addr = b.addr, a.addr
 	for _, srv := range []*server{a, b} {
 		w.traded.Store(srv.addr, true)
+		for _, former := range w.addresses[srv.id] { // the leader exchanges the listed ones, which may be older
+			w.traded.Store(former, true)
+		}
 		w.startAt(addressesSwapped, srv, srv.addr)
 	}
 }
