@@ -259,9 +259,11 @@ func (w *twins) answered(c *call) {
 	}
 }
 
-// noteMove notes for which machine a leader may be about to list a new address.
+// noteMove notes for which machine a leader may be about to list a new address. A discarded machine
+// that has not asked for it is only examined.
 func (w *twins) noteMove(leader, mover *transport) {
-	if leader.addressOf(mover.id) != mover.addr {
+	_, isDiscarded := w.ends.Load(mover.drive)
+	if asker, _ := w.intruders.Load(mover.addr); leader.addressOf(mover.id) != mover.addr && (!isDiscarded || asker == mover.drive) {
 		w.holders.Store(mover.addr, mover.drive)
 	}
 }
