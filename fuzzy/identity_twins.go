@@ -515,14 +515,14 @@ func (w *twins) endSwaps(leader *replica) {
 }
 
 // keepIntruders makes a member of each discarded machine that the cluster has taken for one. A
-// machine whose join list names the cluster can replace a silent member, like any copy. It may then
-// be the only one with a write, so the operator can't do without it.
+// machine whose join list names the cluster can replace a silent member, like any copy, and so can one
+// at the listed address. It may then be the only one with a write, so the operator can't do without it.
 func (w *twins) keepIntruders() {
 	newest := withNewestLog(w.machines())
 	for i, srv := range w.servers {
 		addr := newest.transport.addressOf(srv.id)
 		intruder, _ := w.intruders.Load(addr)
-		k := slices.IndexFunc(w.discarded, func(old *server) bool { return old.id == srv.id && old.drive == intruder })
+		k := slices.IndexFunc(w.discarded, func(old *server) bool { return old.id == srv.id && (old.drive == intruder || old.addr == addr) })
 		if k < 0 || srv.lastEntry().reaches(w.discarded[k].lastEntry()) {
 			continue
 		}
