@@ -2,6 +2,7 @@ package fuzzy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -105,15 +106,25 @@ func (s *strangers) addNewServers(l *lineage) (pending error) {
 
 // repairMoves looks for a server that was swapped back before it had learned of its other address.
 // Its cluster takes it for a machine that was replaced (R33), and may have no majority without it.
-func (s *strangers) repairMoves(l *lineage) {
+// It also calls AddVoter for a server without a join list, which has asked to be moved only while it
+// had the other's place and list.
+func (s *strangers) repairMoves(l *lineage) (pending error) {
 	newest := withNewestLog(s.serversOf(l))
 	for _, srv := range s.serversOf(l) {
 		listed := newest.transport.addressOf(srv.id)
-		hasMissedMove := listed != "" && listed != srv.addr && srv.transport.addressOf(srv.id) == srv.addr
-		if hasMissedMove {
+		switch {
+		case listed == "" || listed == srv.addr:
+		case srv.transport.addressOf(srv.id) == srv.addr:
 			s.catchUpAt(srv, listed)
+			pending = fmt.Errorf("%s has only just caught up", srv)
+		case srv.list == nil:
+			if leader := leaderAmong(replicas(s.serversOf(l))); leader != nil {
+				s.note(readdressed, srv, leader.seat(srv).Error())
+			}
+			pending = fmt.Errorf("%s is listed at %s", srv, listed)
 		}
 	}
+	return pending
 }
 
 // catchUpAt takes the manual's way out of a refused move. The server borrows its configured address
@@ -138,10 +149,7 @@ func (s *strangers) catchUpAt(srv *server, listed raft.ServerAddress) {
 
 func (s *strangers) settleAll() bool {
 	for _, l := range s.lineages {
-		gather := func() error {
-			s.repairMoves(l)
-			return s.addNewServers(l)
-		}
+		gather := func() error { return errors.Join(s.repairMoves(l), s.addNewServers(l)) }
 		if !s.await(gather) || !s.settle(replicas(s.serversOf(l))) {
 			return false
 		}
