@@ -771,6 +771,78 @@ func TestCopiesReplaceNoMemberThatRestarts(t *testing.T) {
 	})
 }
 
+// Copies that have missed nothing run through an outage of all members. Each member could vote beside
+// its copy, so that two copies would lead one term.
+func TestCopyThatHasMetItsOriginalNeverLeads(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.leader().apply("a")
+		c.converge()
+		members := slices.Clone(c.nodes)
+		copies := c.startCopies()
+		time.Sleep(time.Minute)
+		for _, n := range members {
+			n.stop()
+		}
+		for _, n := range members { // for a minute, only a copy could win with the first one's vote
+			n.start()
+			if time.Sleep(time.Minute); slices.ContainsFunc(copies, func(n *node) bool { return n.State() == raft.Leader }) {
+				t.Fatalf("a copy leads after the start of %s", n.id)
+			}
+		}
+		c.leaderOf(members...).apply("b")
+		c.converge(members...)
+		if problems := fmt.Sprint(copies[0].Status().Problems); !strings.Contains(problems, "so it is a copy") {
+			t.Errorf("a copy has the problems %s", problems)
+		}
+	})
+}
+
+// A new machine starts before the old one is stopped. Once it is the member, it can be elected.
+func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		successor := followers[0].copy()
+		successor.start()
+		c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "so it is a copy") })
+		followers[0].stop()
+		c.wait("its move", func() bool { return successor.votesAt(successor) })
+		if err := lead.LeadershipTransferToServer(successor.id, successor.addr).Error(); err != nil {
+			t.Fatal(err)
+		}
+		c.leaderOf(successor).apply("b")
+	})
+}
+
+// The machine at the listed address is the outdated one, so only its successor has the last write.
+func TestMovedServerLeadsBesideItsOutdatedMachine(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		old, followers := c.split()
+		old.apply("a")
+		c.converge()
+		successor := old.copy()
+		successor.listed = nobody
+		old.stop()
+		followers[0].stop()
+		successor.start()
+		c.leaderOf(successor).apply("b")
+		successor.stop()
+		followers[1].stop()
+		old.start()
+		successor.start()
+		time.Sleep(time.Minute)
+		c.net.Intercept(func(m rafttest.Message) error { // the old machine only answers the successor
+			if m.From == old.addr || m.To == old.addr && m.From != successor.addr {
+				return errors.New("dropped")
+			}
+			return nil
+		})
+		followers[0].start()
+		c.leaderOf(successor).apply("c")
+	})
+}
+
 // A copy that has missed nothing is elected while the leader is gone. It must record no address.
 func TestElectedCopyMovesNobody(t *testing.T) {
 	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
