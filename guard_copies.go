@@ -1,11 +1,5 @@
 package raft
 
-import (
-	"fmt"
-
-	"github.com/hashicorp/raft/internal/phrase"
-)
-
 // This file has the guard against the election of a member's copy (R33).
 //
 // Suppose that images of B and C run at other addresses, and that the cluster loses its leader. Each
@@ -16,16 +10,29 @@ import (
 // server is at another address than its listed one and has no leader, it asks who is there. If its
 // original answers, it knows that it is a copy, and stands for no election. That holds even after the
 // original has fallen silent, because the original may have voted or acknowledged entries until then.
-// It ends when a leader contacts the copy, or the listed address leads to it.
+// It ends when the listed address changes, or turns out to lead to this server. A copy whose join list
+// names a member is meant to replace its original, and so waits only while that answers.
 //
 // The guard stores nothing. It can't stop a copy that has not reached its original since its start,
-// or one that advertises the same address. It does not depose a leader, whose latest entries the
-// original lacks. For the same reason, a machine with a shorter log does not count as the original.
+// one that advertises the same address, or one of a cluster without an ID. It does not depose a
+// leader, whose latest entries the original lacks. For the same reason, a machine whose log is
+// behind this server's does not count as the original.
 
 // copyGuard finds out whether this server is a copy of a member that runs. The main loop owns it.
 type copyGuard struct {
-	isCopy bool
-	search *moveCheck // the running request to the listed address, or nil
+	originalAt ServerAddress // where the original has answered, or ""
+	search     *moveCheck    // the running request to the listed address, or nil
+}
+
+func (n *node) isCopy() bool {
+	return n.copyGuard.originalAt != "" && n.copyGuard.originalAt == n.moves.self().Address
+}
+
+// isReachedAsMember reports whether a leader reaches this server at its listed address. At another
+// member's address, it gets the requests that are meant for that member.
+func (n *node) isReachedAsMember() bool {
+	_, isDisplacing := n.moves.displacedMember()
+	return n.leader != (serverRef{}) && !isDisplacing
 }
 
 // lookForOriginal asks who is at this server's listed address, unless it runs there. The copy of a
@@ -47,28 +54,21 @@ func (n *node) askOriginal(self Server, kind ForwardKind) {
 func (n *node) hearFromOriginal(e identifiedEvent) {
 	g, c := &n.copyGuard, e.check
 	g.search = nil
-	switch own := n.currentClusterID().ID(); {
-	case e.err != nil || n.leader != (serverRef{}) || c.member.Address != n.moves.self().Address:
+	own := n.currentClusterID().ID()
+	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index // release 20 says only the latter
+	switch {
+	case e.err != nil && n.moves.listsMember:
+		g.originalAt = ""
+	case e.err != nil || n.isReachedAsMember() || c.member.Address != n.moves.self().Address:
 	case e.from.addr == n.moves.advertised:
-		g.isCopy = false
-	case g.isCopy:
+		g.originalAt = ""
+	case n.isCopy():
 	case c.asks == ForwardIdentity:
 		n.askOriginal(c.member, ForwardStatus)
-	case own != 0 && e.cluster == own && e.own.Address == c.member.Address && e.lastIndex >= n.log.last.index:
-		g.isCopy = true
+	case own != 0 && e.cluster == own && e.own.Address == c.member.Address && hasAll:
+		g.originalAt = c.member.Address
 		if n.state == Candidate {
 			n.become(Follower, n.hardState.term, "")
 		}
 	}
-}
-
-// explainCopy returns why this server stands for no election if it is a copy, and otherwise nil.
-func (n *node) explainCopy() error {
-	if !n.copyGuard.isCopy {
-		return nil
-	}
-	self := n.moves.self()
-	return fmt.Errorf("%[1]s runs at %[2]s, but another %[1]s has answered at the listed address %[3]s, so it is a copy, and stands for no election. Stop it. "+
-		"If it is to replace that server, stop that one, and start this one again with a join list that names a running member: see %[4]s",
-		self.ID, n.moves.advertised, self.Address, phrase.MovesGuide)
 }

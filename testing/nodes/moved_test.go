@@ -797,25 +797,60 @@ func TestCopyThatHasMetItsOriginalNeverLeads(t *testing.T) {
 	})
 }
 
-// A new machine starts before the old one is stopped. Once it is the member, it can be elected.
-func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
-	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, followers := c.split()
-		lead.apply("a")
-		c.converge()
-		successor := followers[0].copy()
-		successor.start()
-		c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "so it is a copy") })
-		followers[0].stop()
-		c.wait("its move", func() bool { return successor.votesAt(successor) })
-		if err := lead.LeadershipTransferToServer(successor.id, successor.addr).Error(); err != nil {
-			t.Fatal(err)
-		}
-		c.leaderOf(successor).apply("b")
-	})
+// The copy has got the address of a replica that is down, so it hears the leader. Later a voter and
+// the copy lose the leader, which still has a majority.
+func TestCopyAtAnotherMembersAddressNeverLeads(t *testing.T) {
+	for _, hearsAtOnce := range []bool{true, false} {
+		bubble(t, options{size: 4, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			voter, original, replica := followers[0], followers[1], followers[2]
+			c.must(lead.DemoteVoter(replica.id, 0, 0))
+			lead.apply("a")
+			c.converge()
+			replica.stop()
+			copied := original.copy()
+			copied.addr, copied.listed = replica.addr, nobody
+			if !hearsAtOnce {
+				c.cut(lead, copied)
+			}
+			copied.start()
+			time.Sleep(time.Minute)
+			c.heal()
+			time.Sleep(time.Minute)
+			c.cut(voter, lead)
+			c.cut(voter, original)
+			c.cut(copied, lead)
+			c.cut(copied, original)
+			if time.Sleep(time.Minute); copied.State() == raft.Leader {
+				t.Error("the copy leads beside the leader")
+			}
+		})
+	}
 }
 
-// The machine at the listed address is the outdated one, so only its successor has the last write.
+// A new machine with a join list starts before the old one is stopped. One of two voters must be elected
+// before it can be moved.
+func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
+	for _, size := range []int{2, 3} {
+		bubble(t, options{size: size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			lead.apply("a")
+			c.converge()
+			successor := followers[0].copy()
+			successor.start()
+			c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "so it is a copy") })
+			followers[0].stop()
+			c.wait("its move", func() bool { return successor.votesAt(successor) })
+			if successor.State() != raft.Leader {
+				c.must(lead.LeadershipTransferToServer(successor.id, successor.addr))
+			}
+			c.leaderOf(successor).apply("b")
+		})
+	}
+}
+
+// The machine at the listed address is the outdated one, although its log is longer. Only its
+// successor has the last write.
 func TestMovedServerLeadsBesideItsOutdatedMachine(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
@@ -823,8 +858,15 @@ func TestMovedServerLeadsBesideItsOutdatedMachine(t *testing.T) {
 		c.converge()
 		successor := old.copy()
 		successor.listed = nobody
+		c.isolate(old)
+		end := old.LastIndex() + 5
+		for range 5 {
+			old.Apply([]byte("never committed"), 0)
+		}
+		c.wait("its log to grow", func() bool { return old.Status().DurableIndex == end })
 		old.stop()
 		followers[0].stop()
+		c.heal()
 		successor.start()
 		c.leaderOf(successor).apply("b")
 		successor.stop()
@@ -832,12 +874,7 @@ func TestMovedServerLeadsBesideItsOutdatedMachine(t *testing.T) {
 		old.start()
 		successor.start()
 		time.Sleep(time.Minute)
-		c.net.Intercept(func(m rafttest.Message) error { // the old machine only answers the successor
-			if m.From == old.addr || m.To == old.addr && m.From != successor.addr {
-				return errors.New("dropped")
-			}
-			return nil
-		})
+		old.stop()
 		followers[0].start()
 		c.leaderOf(successor).apply("c")
 	})
