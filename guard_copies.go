@@ -11,12 +11,13 @@ package raft
 // original answers, it knows that it is a copy, and stands for no election. That holds even after the
 // original has fallen silent, because the original may have voted or acknowledged entries until then.
 // It ends when the listed address changes, or turns out to lead to this server. A copy whose join list
-// names a member is meant to replace its original, and so waits only while that answers.
+// names another member is meant to replace its original, and so waits only while that answers.
 //
 // The guard stores nothing. It can't stop a copy that has not reached its original since its start,
 // one that advertises the same address, or one of a cluster without an ID. It does not depose a
 // leader, whose latest entries the original lacks. For the same reason, a machine whose log is
-// behind this server's does not count as the original.
+// behind this server's does not count as the original. Release 20 does not name its last entry, so
+// there the commit index must show it, which may be 0 until that server has a leader.
 
 // copyGuard finds out whether this server is a copy of a member that runs. The main loop owns it.
 type copyGuard struct {
@@ -39,7 +40,8 @@ func (n *node) isReachedAsMember() bool {
 // cluster's only server can do no harm, so it may lead.
 func (n *node) lookForOriginal() {
 	self := n.moves.self()
-	if n.copyGuard.search == nil && isElsewhere(n.moves.advertised, self) && len(n.configs.latest().config.Servers) > 1 {
+	mayBeCopy := isElsewhere(n.moves.advertised, self) && len(n.configs.latest().config.Servers) > 1
+	if mayBeCopy && n.copyGuard.search == nil && n.currentClusterID().ID() != 0 {
 		n.askOriginal(self, ForwardIdentity)
 	}
 }
@@ -54,21 +56,21 @@ func (n *node) askOriginal(self Server, kind ForwardKind) {
 func (n *node) hearFromOriginal(e identifiedEvent) {
 	g, c := &n.copyGuard, e.check
 	g.search = nil
-	own := n.currentClusterID().ID()
-	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index // release 20 says only the latter
+	isFinal := n.isCopy() && !n.moves.listsMember
+	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index
 	switch {
-	case e.err != nil && n.moves.listsMember:
+	case n.isReachedAsMember() || c.member.Address != n.moves.self().Address:
+	case e.err == nil && e.from.addr == n.moves.advertised:
 		g.originalAt = ""
-	case e.err != nil || n.isReachedAsMember() || c.member.Address != n.moves.self().Address:
-	case e.from.addr == n.moves.advertised:
-		g.originalAt = ""
-	case n.isCopy():
-	case c.asks == ForwardIdentity:
+	case isFinal:
+	case e.err == nil && c.asks == ForwardIdentity:
 		n.askOriginal(c.member, ForwardStatus)
-	case own != 0 && e.cluster == own && e.own.Address == c.member.Address && hasAll:
+	case e.err == nil && e.cluster == n.currentClusterID().ID() && e.own.Address == c.member.Address && hasAll:
 		g.originalAt = c.member.Address
 		if n.state == Candidate {
 			n.become(Follower, n.hardState.term, "")
 		}
+	default:
+		g.originalAt = ""
 	}
 }

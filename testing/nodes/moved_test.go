@@ -791,7 +791,7 @@ func TestCopyThatHasMetItsOriginalNeverLeads(t *testing.T) {
 		}
 		c.leaderOf(members...).apply("b")
 		c.converge(members...)
-		if problems := fmt.Sprint(copies[0].Status().Problems); !strings.Contains(problems, "so it is a copy") {
+		if problems := fmt.Sprint(copies[0].Status().Problems); !strings.Contains(problems, "this one is a copy") {
 			t.Errorf("a copy has the problems %s", problems)
 		}
 	})
@@ -838,7 +838,7 @@ func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
 			c.converge()
 			successor := followers[0].copy()
 			successor.start()
-			c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "so it is a copy") })
+			c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "this one is a copy") })
 			followers[0].stop()
 			c.wait("its move", func() bool { return successor.votesAt(successor) })
 			if successor.State() != raft.Leader {
@@ -847,6 +847,31 @@ func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
 			c.leaderOf(successor).apply("b")
 		})
 	}
+}
+
+// The old machine comes back empty, so that only its successor has the last write.
+func TestCopyLeadsOnceItsOriginalHasLostItsDisk(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		behind, old := followers[0], followers[1]
+		lead.apply("a")
+		c.converge()
+		behind.stop()
+		lead.apply("b")
+		c.converge()
+		successor := old.copy()
+		successor.start()
+		c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "this one is a copy") })
+		lead.stop()
+		old.stop()
+		old.wipe()
+		if err := raft.JoinCluster(old.conf, old.logs, old.disk, old.snaps, c.net.Join(old.addr), []raft.ServerAddress{lead.addr, behind.addr, old.addr}); err != nil {
+			t.Fatal(err)
+		}
+		old.start()
+		behind.start()
+		c.leaderOf(successor).apply("c")
+	})
 }
 
 // The machine at the listed address is the outdated one, although its log is longer. Only its
