@@ -650,8 +650,7 @@ func (s *sim) slowDown(sv *simServer) {
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = time.Second, time.Second, time.Second
 	c.CommitTimeout, c.SnapshotInterval = time.Second/2, 5*time.Second
 	if s.up(sv) {
-		own := *c
-		sv.node.step(reloadedEvent{sv.node.raft.config.Swap(&own), &own})
+		sv.node.reload(*c)
 	}
 }
 
@@ -1640,8 +1639,7 @@ func (s *sim) provokeRollback(sv, lead *simServer) bool {
 func (s *sim) keepNoTrailingLogs(sv *simServer) {
 	sv.conf.TrailingLogs, sv.conf.SnapshotThreshold = 0, 1000
 	if s.up(sv) {
-		own := *sv.conf
-		sv.node.step(reloadedEvent{sv.node.raft.config.Swap(&own), &own})
+		sv.node.reload(*sv.conf)
 	}
 }
 
