@@ -25,6 +25,7 @@ type copyGuard struct {
 	search     *moveCheck    // the running request to the listed address, or nil
 }
 
+// isCopy reports whether this server has found its original at the address that is listed for both.
 func (n *node) isCopy() bool {
 	return n.copyGuard.originalAt != "" && n.copyGuard.originalAt == n.moves.self().Address
 }
@@ -56,7 +57,7 @@ func (n *node) askOriginal(self Server, kind ForwardKind) {
 func (n *node) hearFromOriginal(e identifiedEvent) {
 	g, c := &n.copyGuard, e.check
 	g.search = nil
-	isFinal := n.isCopy() && !n.moves.listsMember
+	isFinal := n.isCopy() && !n.moves.listsMember // not even the original's silence lets it stand
 	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index
 	switch {
 	case n.isReachedAsMember() || c.member.Address != n.moves.self().Address:
