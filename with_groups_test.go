@@ -424,3 +424,19 @@ func TestElectionTimeoutWithoutATurnOnlyForgetsTheLeader(t *testing.T) {
 		t.Errorf("the server is a %v with the leader %v, and checks again in %v", f.state, f.leader, f.election.at.Sub(f.now))
 	}
 }
+
+// The end of a node reads its state without the lock, while batches still reach it.
+func TestBatchesLeaveAStoppedNodeAlone(t *testing.T) {
+	g := newIdleGroup(t)
+	request := g.batch().request(g.leader.raft.group.coordinator)
+	for _, s := range []*simNode{g.leader, g.follower} {
+		n := s.raft
+		n.handleStop()
+		stoppedAt := n.now
+		g.batch()
+		_, err := n.group.coordinator.answerBatch(request, s.clock)
+		if must(t, err); !n.now.Equal(stoppedAt) {
+			t.Errorf("a batch has changed %s after its last step", s.id)
+		}
+	}
+}
