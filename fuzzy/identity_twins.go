@@ -73,13 +73,19 @@ type twins struct {
 	// intruders leads from an address to the discarded *drive that has last asked for its move there.
 	intruders sync.Map
 
-	// holders leads from an address to the *drive for which it was last put into a configuration.
+	// holders leads from an address to the holding for which it was last put into a configuration.
 	holders     sync.Map
 	hasMistaken atomic.Bool // twinMistaken or twinUnseated has happened
 
 	// earlyVoter is the last machine for which AddVoter was called while JoinCluster still kept it
 	// empty.
 	earlyVoter *server
+}
+
+// A holding names the machine that an address means to the servers whose logs reach since.
+type holding struct {
+	drive *drive
+	since position
 }
 
 // position identifies a log entry.
@@ -186,7 +192,11 @@ func (w *twins) countsWrongTwin(c *call) bool {
 	case *raft.ForwardRequest, *raft.RequestPreVoteRequest:
 		return false
 	}
-	if holder, _ := w.holders.Load(c.to.addr); holder == c.to.drive || !c.isAccepted() || c.from.addressOf(c.to.id) != c.to.addr {
+	if !c.isAccepted() || c.from.addressOf(c.to.id) != c.to.addr {
+		return false
+	}
+	value, _ := w.holders.Load(c.to.addr)
+	if holder, _ := value.(holding); holder.drive == c.to.drive && c.from.drive.lastEntry().reaches(holder.since) {
 		return false
 	}
 	end, _ := positionIn(&w.ends, c.to.drive)
@@ -244,7 +254,7 @@ func (w *twins) checkAddresses(leader *transport, entries []*raft.Log) {
 // entrust notes that the operator is about to list an address for a machine.
 func (w *twins) entrust(addr raft.ServerAddress, d *drive) {
 	w.wanted.Store(addr, true)
-	w.holders.Store(addr, d)
+	w.holders.Store(addr, holding{drive: d})
 }
 
 func (w *twins) answered(c *call) {
@@ -260,11 +270,15 @@ func (w *twins) answered(c *call) {
 }
 
 // noteMove notes for which machine a leader may be about to list a new address. A discarded machine
-// that has not asked for it is only examined.
+// that has not asked for it is only examined. To older logs, the address still means its successor.
 func (w *twins) noteMove(leader, mover *transport) {
 	_, isDiscarded := w.ends.Load(mover.drive)
-	if asker, _ := w.intruders.Load(mover.addr); leader.addressOf(mover.id) != mover.addr && (!isDiscarded || asker == mover.drive) {
-		w.holders.Store(mover.addr, mover.drive)
+	switch asker, _ := w.intruders.Load(mover.addr); {
+	case leader.addressOf(mover.id) == mover.addr:
+	case !isDiscarded:
+		w.holders.Store(mover.addr, holding{drive: mover.drive})
+	case asker == mover.drive:
+		w.holders.Store(mover.addr, holding{mover.drive, leader.drive.lastEntry()})
 	}
 }
 
@@ -325,7 +339,7 @@ func (w *twins) replaceMachine(old *server) {
 	}
 	w.ends.Store(old.drive, position{term, f.Index()})
 	fresh.drive = w.emptyDrive(w.lineage, old.id)
-	w.holders.Store(fresh.addr, fresh.drive)
+	w.holders.Store(fresh.addr, holding{drive: fresh.drive})
 	w.origins.Store(fresh.drive, position{term, f.Index()})
 	w.servers[slices.Index(w.servers, old)], w.discarded = fresh, append(w.discarded, old)
 	w.note(how, old, "by", fresh, "at", fresh.addr, "on", leader, "index", f.Index())
