@@ -8,10 +8,12 @@ package raft
 //
 // A voter can't tell a copy from a member that has moved, but the candidate can find out. While a
 // server is at another address than its listed one and has no leader, it asks who is there. If its
-// original answers, it knows that it is a copy, and stands for no election. That holds even after the
-// original has fallen silent, because the original may have voted or acknowledged entries until then.
-// It ends when the listed address changes, or turns out to lead to this server. A copy whose join list
-// names another member is meant to replace its original, and so waits only while that answers.
+// original answers, it knows that it is a copy, and stands for no election.
+//
+// Once the original falls silent, the copy may be its successor, and may stand as with hashicorp/raft.
+// But a join list that leads to other servers, and to no member, shows that the copy is meant for
+// another cluster. Such a copy stays out, because its original may have voted or acknowledged entries
+// meanwhile. That ends when the listed address changes, or turns out to lead to this server.
 //
 // The guard stores nothing. It can't stop a copy that has not reached its original since its start,
 // one that advertises the same address, or one of a cluster without an ID. It does not depose a
@@ -57,7 +59,7 @@ func (n *node) askOriginal(self Server, kind ForwardKind) {
 func (n *node) hearFromOriginal(e identifiedEvent) {
 	g, c := &n.copyGuard, e.check
 	g.search = nil
-	isFinal := n.isCopy() && !n.moves.listsMember // not even the original's silence lets it stand
+	isFinal := n.isCopy() && n.moves.listsStranger && !n.moves.listsMember // not even the original's silence lets it stand
 	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index
 	switch {
 	case n.isReachedAsMember() || c.member.Address != n.moves.self().Address:

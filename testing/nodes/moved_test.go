@@ -808,8 +808,10 @@ func TestCopyAtAnotherMembersAddressNeverLeads(t *testing.T) {
 			lead.apply("a")
 			c.converge()
 			replica.stop()
-			copied := original.copy()
-			copied.addr, copied.listed = replica.addr, nobody
+			copied, second := original.copy(), voter.copy()
+			copied.addr, copied.listed, second.listed = replica.addr, func() []*node { return []*node{second} }, nobody
+			c.cut(second, voter)
+			second.start()
 			if !hearsAtOnce {
 				c.cut(lead, copied)
 			}
@@ -828,20 +830,27 @@ func TestCopyAtAnotherMembersAddressNeverLeads(t *testing.T) {
 	}
 }
 
-// A new machine with a join list starts before the old one is stopped. One of two voters must be elected
-// before it can be moved.
+// A new machine starts before the old one is stopped. One of two voters must be elected before it can
+// be moved, and as with hashicorp/raft, that needs no join list.
 func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
-	for _, size := range []int{2, 3} {
-		bubble(t, options{size: size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+	for _, tt := range []struct {
+		size int
+		list string
+	}{{2, "members"}, {3, "members"}, {2, "nobody"}, {2, "the original"}, {2, "a stale address"}} {
+		bubble(t, options{size: tt.size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 			lead, followers := c.split()
 			lead.apply("a")
 			c.converge()
 			successor := followers[0].copy()
+			list := map[string][]*node{"members": c.nodes, "the original": followers, "a stale address": {{addr: "stale"}}}[tt.list]
+			successor.listed = func() []*node { return list }
 			successor.start()
 			c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "this one is a copy") })
 			followers[0].stop()
-			c.wait("its move", func() bool { return successor.votesAt(successor) })
-			if successor.State() != raft.Leader {
+			if tt.list == "members" {
+				c.wait("its move", func() bool { return successor.votesAt(successor) })
+			}
+			if tt.size == 3 && successor.State() != raft.Leader {
 				c.must(lead.LeadershipTransferToServer(successor.id, successor.addr))
 			}
 			c.leaderOf(successor).apply("b")
