@@ -10,16 +10,14 @@ package raft
 // server is at another address than its listed one and has no leader, it asks who is there. If its
 // original answers, it knows that it is a copy, and stands for no election.
 //
-// Once the original falls silent, the copy may be its successor, and may stand as with hashicorp/raft.
-// But a join list that leads to other servers, and to no member, shows that the copy is meant for
-// another cluster. Such a copy stays out, because its original may have voted or acknowledged entries
-// meanwhile. That ends when the listed address changes, or turns out to lead to this server.
+// Once the original falls silent, nothing tells a copy from its successor, which the cluster may need
+// for a majority. The server may then stand for election, as with hashicorp/raft.
 //
-// The guard stores nothing. It can't stop a copy that has not reached its original since its start,
-// one that advertises the same address, or one of a cluster without an ID. It does not depose a
-// leader, whose latest entries the original lacks. For the same reason, a machine whose log is
-// behind this server's does not count as the original. Release 20 does not name its last entry, so
-// there the commit index must show it, which may be 0 until that server has a leader.
+// The guard stores nothing. It can't stop a copy that does not reach its original, one that advertises
+// the same address, or one of a cluster without an ID. It does not depose a leader, whose latest
+// entries the original lacks. For the same reason, a machine whose log is behind this server's does
+// not count as the original. Release 20 does not name its last entry, so there the commit index must
+// show it, which may be 0 until that server has a leader.
 
 // copyGuard finds out whether this server is a copy of a member that runs. The main loop owns it.
 type copyGuard struct {
@@ -59,13 +57,11 @@ func (n *node) askOriginal(self Server, kind ForwardKind) {
 func (n *node) hearFromOriginal(e identifiedEvent) {
 	g, c := &n.copyGuard, e.check
 	g.search = nil
-	isFinal := n.isCopy() && n.moves.listsStranger && !n.moves.listsMember // not even the original's silence lets it stand
 	hasAll := e.last.atLeast(n.log.last) || e.commit >= n.log.last.index
 	switch {
 	case n.isReachedAsMember() || c.member.Address != n.moves.self().Address:
 	case e.err == nil && e.from.addr == n.moves.advertised:
 		g.originalAt = ""
-	case isFinal:
 	case e.err == nil && c.asks == ForwardIdentity:
 		n.askOriginal(c.member, ForwardStatus)
 	case e.err == nil && e.cluster == n.currentClusterID().ID() && e.own.Address == c.member.Address && hasAll:

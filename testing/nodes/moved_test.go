@@ -771,28 +771,30 @@ func TestCopiesReplaceNoMemberThatRestarts(t *testing.T) {
 	})
 }
 
-// Copies that have missed nothing run through an outage of all members. Each member could vote beside
-// its copy, so that two copies would lead one term.
-func TestCopyThatHasMetItsOriginalNeverLeads(t *testing.T) {
+// Each follower could vote beside its copy, so that two copies would lead one term.
+func TestCopyBesideItsOriginalNeverLeads(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		c.leader().apply("a")
+		lead, followers := c.split()
+		lead.apply("a")
 		c.converge()
-		members := slices.Clone(c.nodes)
-		copies := c.startCopies()
-		time.Sleep(time.Minute)
-		for _, n := range members {
-			n.stop()
-		}
-		for _, n := range members { // for a minute, only a copy could win with the first one's vote
+		copies := []*node{followers[0].copy(), followers[1].copy()}
+		for _, n := range copies {
+			n.listed = func() []*node { return copies }
 			n.start()
-			if time.Sleep(time.Minute); slices.ContainsFunc(copies, func(n *node) bool { return n.State() == raft.Leader }) {
-				t.Fatalf("a copy leads after the start of %s", n.id)
-			}
 		}
-		c.leaderOf(members...).apply("b")
-		c.converge(members...)
-		if problems := fmt.Sprint(copies[0].Status().Problems); !strings.Contains(problems, "this one is a copy") {
-			t.Errorf("a copy has the problems %s", problems)
+		time.Sleep(time.Minute)
+		c.net.Intercept(func(m rafttest.Message) error { // only a copy could win
+			if _, ok := m.Request.(*raft.RequestPreVoteRequest); ok && (m.From == followers[0].addr || m.From == followers[1].addr) {
+				return errors.New("dropped")
+			}
+			return nil
+		})
+		lead.stop()
+		time.Sleep(time.Minute)
+		for _, n := range copies {
+			if problems := fmt.Sprint(n.Status().Problems); n.State() == raft.Leader || !strings.Contains(problems, "this one is a copy") {
+				t.Errorf("a copy is a %v, with the problems %s", n.State(), problems)
+			}
 		}
 	})
 }
@@ -808,10 +810,8 @@ func TestCopyAtAnotherMembersAddressNeverLeads(t *testing.T) {
 			lead.apply("a")
 			c.converge()
 			replica.stop()
-			copied, second := original.copy(), voter.copy()
-			copied.addr, copied.listed, second.listed = replica.addr, func() []*node { return []*node{second} }, nobody
-			c.cut(second, voter)
-			second.start()
+			copied := original.copy()
+			copied.addr, copied.listed = replica.addr, nobody
 			if !hearsAtOnce {
 				c.cut(lead, copied)
 			}
@@ -822,7 +822,6 @@ func TestCopyAtAnotherMembersAddressNeverLeads(t *testing.T) {
 			c.cut(voter, lead)
 			c.cut(voter, original)
 			c.cut(copied, lead)
-			c.cut(copied, original)
 			if time.Sleep(time.Minute); copied.State() == raft.Leader {
 				t.Error("the copy leads beside the leader")
 			}
@@ -836,13 +835,13 @@ func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
 	for _, tt := range []struct {
 		size int
 		list string
-	}{{2, "members"}, {3, "members"}, {2, "nobody"}, {2, "the original"}, {2, "a stale address"}} {
+	}{{2, "members"}, {3, "members"}, {2, "nobody"}, {2, "a stale address"}} {
 		bubble(t, options{size: tt.size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 			lead, followers := c.split()
 			lead.apply("a")
 			c.converge()
 			successor := followers[0].copy()
-			list := map[string][]*node{"members": c.nodes, "the original": followers, "a stale address": {{addr: "stale"}}}[tt.list]
+			list := map[string][]*node{"members": c.nodes, "a stale address": {{addr: "stale"}}}[tt.list]
 			successor.listed = func() []*node { return list }
 			successor.start()
 			c.wait("it to meet its original", func() bool { return strings.Contains(fmt.Sprint(successor.Status().Problems), "this one is a copy") })
@@ -856,6 +855,24 @@ func TestCopyThatReplacesItsOriginalLeads(t *testing.T) {
 			c.leaderOf(successor).apply("b")
 		})
 	}
+}
+
+// The new machines look like copies for staging, but the cluster needs one of them as its leader.
+func TestSuccessorsThatListEachOtherLead(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		successors := []*node{followers[0].copy(), followers[1].copy()}
+		for _, n := range successors {
+			n.listed = func() []*node { return successors }
+			n.start()
+		}
+		time.Sleep(time.Minute)
+		followers[0].stop()
+		followers[1].stop()
+		c.leaderOf(successors...).apply("b")
+	})
 }
 
 // The old machine comes back empty, so that only its successor has the last write.
