@@ -51,7 +51,7 @@ func (h hooks) ReplaceLostSnapshot() {
 	if isSnapshotLost(h.r.snaps, h.r.status().snap.index) {
 		f := new(snapshotFuture)
 		f.init()
-		h.r.submit(&replacementCall{f}, f.respond)
+		h.r.submit(&replacementCall{future: f}, f.respond)
 		_ = f.Error() // the node logs a failure
 	}
 }
