@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -376,5 +377,26 @@ func TestLogOfAServiceWithOnlyJobs(t *testing.T) {
 			first.apply("a")
 			c.expect("a")
 		})
+	})
+}
+
+// A server that can't store its vote begins no further campaign, and so never learns that the holder is gone.
+func TestOnlyACandidateReportsAHeldElection(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.PreVoteDisabled = true }}, func(t *testing.T, c *cluster) {
+		lead, survivor, behind := c.stopAfterMissedWrite()
+		lead.wipe()
+		survivor.mute()
+		for _, n := range c.nodes {
+			n.start()
+		}
+		behind.expectHeldBy(survivor)
+		behind.disk.failStable(syscall.ENOSPC)
+		defer behind.disk.failStable(nil)
+		time.Sleep(10 * time.Second)
+		survivor.stop()
+		time.Sleep(time.Minute)
+		if problems := fmt.Sprint(behind.Status().Problems); strings.Contains(problems, "the election waits") {
+			t.Errorf("the holder has stopped, but the problems are %s", problems)
+		}
 	})
 }

@@ -875,6 +875,25 @@ func TestSuccessorsThatListEachOtherLead(t *testing.T) {
 	})
 }
 
+// The old machine might have voters on its side of the partition, so its successor waits until it is stopped.
+func TestCopyWaitsForAnOriginalThatIsCutOff(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		successor := followers[0].copy()
+		c.cut(lead, followers[0])
+		time.Sleep(time.Minute)
+		successor.start()
+		time.Sleep(time.Minute)
+		if problems := fmt.Sprint(successor.Status().Problems); successor.State() == raft.Leader || !strings.Contains(problems, "stop the other") {
+			t.Errorf("the successor is a %v, with the problems %s", successor.State(), problems)
+		}
+		followers[0].stop()
+		c.leaderOf(successor).apply("b")
+	})
+}
+
 // The old machine comes back empty, so that only its successor has the last write.
 func TestCopyLeadsOnceItsOriginalHasLostItsDisk(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
