@@ -116,13 +116,17 @@ func (n *node) mute() {
 	})
 }
 
-// expectHeldBy checks that nobody is elected for a minute, and that a server says why.
+// expectHeldBy checks that nobody is elected for a minute, and that a server says why throughout its
+// second half.
 func (n *node) expectHeldBy(holder *node) {
 	n.c.t.Helper()
-	time.Sleep(time.Minute)
 	want := fmt.Sprintf("waits for %s", holder.id)
-	if s := n.Status(); s.Leader.ID != "" || !slices.ContainsFunc(s.Problems, func(p raft.Problem) bool { return strings.Contains(p.Error, want) }) {
-		n.c.t.Fatalf("the leader is %q, and the problems are %+v", s.Leader.ID, s.Problems)
+	time.Sleep(30 * time.Second)
+	for range 120 {
+		time.Sleep(250 * time.Millisecond)
+		if s := n.Status(); s.Leader.ID != "" || !slices.ContainsFunc(s.Problems, func(p raft.Problem) bool { return strings.Contains(p.Error, want) }) {
+			n.c.t.Fatalf("the leader is %q, and the problems of this %v are %+v", s.Leader.ID, n.State(), s.Problems)
+		}
 	}
 }
 
@@ -381,7 +385,7 @@ func TestLogOfAServiceWithOnlyJobs(t *testing.T) {
 }
 
 // A server that can't store its vote begins no further campaign, and so never learns that the holder is gone.
-func TestOnlyACandidateReportsAHeldElection(t *testing.T) {
+func TestReportOfAHeldElectionEndsWithoutACampaign(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.PreVoteDisabled = true }}, func(t *testing.T, c *cluster) {
 		lead, survivor, behind := c.stopAfterMissedWrite()
 		lead.wipe()
