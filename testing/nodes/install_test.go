@@ -389,3 +389,26 @@ func TestNodeShutdownWhileRestoring(t *testing.T) {
 		c.converge()
 	})
 }
+
+// The call has waited for the FSM, not for the earlier leader, so the end of that term does not fail it.
+func TestSnapshotDuringARestoreOutlastsAChangeOfLeader(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.TrailingLogs = 1 }}, func(_ *testing.T, c *cluster) {
+		lead, followers := c.split()
+		next, late := followers[0], followers[1]
+		c.isolate(late)
+		lead.fill(20)
+		c.converge(lead, next)
+		c.must(lead.Snapshot())
+		c.must(next.Snapshot())
+		late.fsm.restore.Hold()
+		time.Sleep(10 * time.Second)
+		c.heal()
+		time.Sleep(20 * time.Second)
+		f := late.Snapshot()
+		c.must(lead.LeadershipTransferToServer(next.id, next.addr))
+		c.leaderOf(next).apply("a")
+		time.Sleep(20 * time.Second)
+		late.fsm.restore.Release()
+		c.must(f)
+	})
+}
