@@ -471,10 +471,18 @@ func (w *twins) part() {
 	}
 }
 
+// snapshotAll leaves a slow call running. A follower's call may wait for a leader that can commit, and
+// the later steps may be needed to get one.
 func (w *twins) snapshotAll() {
 	for _, r := range replicas(w.machines()) {
-		if r.Snapshot().Error() == nil {
-			w.note(snapshotTaken, r)
+		f, done := r.Snapshot(), make(chan error, 1)
+		go func() { done <- f.Error() }()
+		select {
+		case err := <-done:
+			if err == nil {
+				w.note(snapshotTaken, r)
+			}
+		case <-time.After(10 * electionTimeout):
 		}
 	}
 }

@@ -390,7 +390,6 @@ func TestNodeShutdownWhileRestoring(t *testing.T) {
 	})
 }
 
-// The call has waited for the FSM, not for the earlier leader, so the end of that term does not fail it.
 func TestSnapshotDuringARestoreOutlastsAChangeOfLeader(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.TrailingLogs = 1 }}, func(_ *testing.T, c *cluster) {
 		lead, followers := c.split()
