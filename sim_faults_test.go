@@ -950,7 +950,16 @@ func (s *sim) electAfterLostDisk() {
 func (s *sim) hinder(sv *simServer) {
 	fault := s.rng.IntN(8)
 	if fault == 0 {
+		// This fault must end too. Without pre-votes, a quicker voter that does not reach this server
+		// can raise the term before each of its campaigns, as in any Raft.
+		c, before := sv.conf, *sv.conf
 		s.slowDown(sv)
+		s.in(30*time.Second, func() {
+			c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = before.HeartbeatTimeout, before.ElectionTimeout, before.LeaderLeaseTimeout
+			if s.up(sv) {
+				sv.node.reload(*c)
+			}
+		})
 	}
 	if fault != 1 {
 		s.in(s.around(sv.conf.HeartbeatTimeout/2), func() { s.start(sv) })
