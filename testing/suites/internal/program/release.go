@@ -17,7 +17,7 @@ import (
 // The parameter suites is always the path of testing/suites.
 
 // LastRelease is the commit of this library's newest release.
-const LastRelease = "b0dcfe0c"
+const LastRelease = "d74fbac3"
 
 // git runs a git command in the repository that contains suites, and returns the output.
 func git(ctx context.Context, suites string, args ...string) ([]byte, error) {
