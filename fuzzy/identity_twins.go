@@ -77,6 +77,8 @@ type twins struct {
 	holders     sync.Map
 	hasMistaken atomic.Bool // twinMistaken or twinUnseated has happened
 
+	runningSnapshots atomic.Int32 // the calls of snapshotAll that have not returned
+
 	// earlyVoter is the last machine for which AddVoter was called while JoinCluster still kept it
 	// empty.
 	earlyVoter *server
@@ -113,8 +115,8 @@ func playTwins(h *history) {
 		w.stop(old)
 	}
 	w.repair()
-	if h.await(w.gather) {
-		h.settle(replicas(w.servers))
+	if h.await(w.gather) && h.settle(replicas(w.servers)) {
+		h.await(w.checkSnapshotsEnded)
 	}
 	w.compare()
 	isDisputed := w.isDisputed()
@@ -476,7 +478,11 @@ func (w *twins) part() {
 func (w *twins) snapshotAll() {
 	for _, r := range replicas(w.machines()) {
 		f, done := r.Snapshot(), make(chan error, 1)
-		go func() { done <- f.Error() }()
+		w.runningSnapshots.Add(1)
+		go func() {
+			defer w.runningSnapshots.Add(-1)
+			done <- f.Error()
+		}()
 		select {
 		case err := <-done:
 			if err == nil {
@@ -485,6 +491,14 @@ func (w *twins) snapshotAll() {
 		case <-time.After(10 * electionTimeout):
 		}
 	}
+}
+
+// checkSnapshotsEnded is for a settled cluster, in which no call has a reason to wait.
+func (w *twins) checkSnapshotsEnded() error {
+	if n := w.runningSnapshots.Load(); n > 0 {
+		return fmt.Errorf("%d calls of Snapshot have not returned", n)
+	}
+	return nil
 }
 
 func (w *twins) transfer() {
